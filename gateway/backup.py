@@ -209,7 +209,9 @@ def restore_files(directory: Directory, backup: Backup) -> NodeConfig:
 
 def _restore_passphrase(directory: Directory, config: NodeConfig, passphrase: bytes) -> None:
     path = config.keys_passphrase_file or directory.keys_path / PASSPHRASE
-    if not path.exists():
+    if config.keys_passphrase_command:
+        _check_command(directory, config, passphrase)
+    elif not path.exists():
         RealDisk().make_directory(path.parent)
         write_atomically(path, passphrase + b"\n")
     elif directory.passphrase(config) != passphrase:
@@ -217,6 +219,22 @@ def _restore_passphrase(directory: Directory, config: NodeConfig, passphrase: by
             f"{path} has a different passphrase than the keys in the backup",
             fix="move that file away and restore again; this writes the backup's passphrase there",
         )
+
+
+def _check_command(directory: Directory, config: NodeConfig, passphrase: bytes) -> None:
+    """Raises `KeysUnavailable` unless the passphrase command prints `passphrase`. An operator who
+    keeps it in a secret manager does not expect a restore to write it to a disk."""
+    fix = (
+        "make the command work on this machine, and restore again. If its secret is lost, medlock "
+        "backup passphrase gets it from the backup"
+    )
+    try:
+        printed = directory.passphrase(config)
+    except KeysUnavailable as error:
+        raise KeysUnavailable(error.cause, why=error.why, fix=fix) from None
+    if printed != passphrase:
+        cause = "keys.passphrase_command prints a different passphrase than the backup's keys have"
+        raise KeysUnavailable(cause, fix=fix)
 
 
 def restore_entries(database: Database, backup: Backup) -> None:

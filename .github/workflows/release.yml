@@ -32,8 +32,10 @@ jobs:
               --secret "medlock-passphrase,uid=10001,mode=0400")
           medlock() { podman run --rm "${options[@]}" medlock "$@"; }
           test "$(medlock --version)" = "medlock ${GITHUB_REF_NAME#v}"
-          medlock init --org hospital --role hospital --passphrase-file /run/secrets/medlock-passphrase
+          medlock init --org hospital --role hospital --patient-system urn:oid:2.999.1 \
+              --passphrase-file /run/secrets/medlock-passphrase
           medlock genesis create node/card.json --chain-id release -o node/genesis.json
+          medlock config validate
           podman run --detach --name medlock --restart always --stop-timeout 15 "${options[@]}" medlock
           trap 'podman logs medlock' ERR
           podman exec medlock medlock status --wait --timeout 90

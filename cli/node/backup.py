@@ -10,11 +10,12 @@ from typing import Final
 import click
 
 from chain.keys import SigningKey
-from cli.arguments import EXISTING_FILE, FILE, node_directory, own_file, path_option
+from cli.arguments import EXISTING_FILE, FILE, node_directory, output_option, own_file, path_option
 from cli.connection import OWN_WALLETS, Address, timeout_option
 from cli.output import format_time, json_option, lines, print_document, print_progress
 from client import endpoints
 from client.errors import ApiError, WalletError
+from client.files import write_atomically
 from client.wallets.encrypted_file import unlock
 from client.wallets.passphrase import forbid_core_dumps
 from client.wallets.wallet import Wallet, decrypt_wallet
@@ -29,6 +30,7 @@ from node.operator.keys import (
     ADMINISTRATOR_WALLET,
     NODE_KEYS,
     SERVICE_WALLET,
+    check_new_passphrase,
     decrypt_node_keys,
     find_passphrase,
 )
@@ -64,6 +66,13 @@ def create(file: Path, path: Path, passphrase_file: Path) -> None:
     config = directory.load_config({}, os.environ).config
     if file.exists():
         raise InvalidArgument(f"{file} already exists", fix="choose a new file name")
+    check_new_passphrase(passphrase)
+    if passphrase == directory.passphrase(config):
+        raise InvalidArgument(
+            "the backup's passphrase is the node's own",
+            why="whoever takes it from the server could open the backups that have left the server",
+            fix="give backups a passphrase of their own: (umask 077; openssl rand -hex 32 > FILE)",
+        )
     made = backups.collect(directory, config, time.time_ns() // 1_000_000)
     _open_keys(made)  # A backup whose keys do not open would be useless.
     backups.write_backup(file, made, passphrase)
@@ -157,9 +166,12 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
             )
             raise
     print_progress(_resend_warning(found))
+    source = f"is in {config.keys_passphrase_file or directory.keys_path}"
+    if config.keys_passphrase_command:
+        source = "comes from keys.passphrase_command"
     _print(
         found,
-        f"The keys' passphrase is in {config.keys_passphrase_file or directory.keys_path}.\n"
+        f"The keys' passphrase {source}.\n"
         f"If the chain began with Medlock {RETIRED_RELEASE}, first run medlock chain import.\n"
         f"Next: medlock run --dir {path}",
     )
@@ -170,6 +182,24 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
                 "add the rest from an earlier backup with medlock backup restore --gateway-only"
             )
         )
+
+
+@backup.command("passphrase")
+@click.argument("file", type=EXISTING_FILE)
+@output_option
+@_passphrase_file
+@json_option
+def export_passphrase(file: Path, output: Path, passphrase_file: Path) -> None:
+    """Write the passphrase of the keys in the backup FILE to a new file.
+
+    Use it if the secret behind keys.passphrase_command was lost with the machine.
+    """
+    if output.exists():
+        raise InvalidArgument(f"{output} already exists", fix="choose a new file name")
+    found = backups.read_backup(file, find_passphrase(file, passphrase_file))
+    write_atomically(output, found.passphrase + b"\n")
+    advice = f"Next: give the passphrase in {output} to your secret manager, and delete the file."
+    print_document({"file": str(output)}, advice)
 
 
 def _resend_warning(content: Backup) -> str:

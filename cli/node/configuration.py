@@ -1,23 +1,19 @@
 """`medlock config`: shows and validates a node's configuration."""
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
 import click
 import msgspec
 
 from cli.arguments import path_option
-from cli.output import json_option, print_document, table
-from client.files import read_bounded
-from gateway.core.operator_file import BYTES_MAX
-from gateway.signin.apps.registry import read_apps
-from gateway.signin.staff_names import read_names
-from node.api.auth.registered_keys import RegisteredKeys
+from cli.output import json_option, print_document, print_progress, table
+from client.wallets.passphrase import forbid_core_dumps
+from node.health.warnings import NodeWarning
 from node.operator.config import SETTINGS, Loaded, load, load_file, variable
 from node.operator.database_url import DatabaseUrl
 from node.operator.directory import Directory
-from node.operator.errors import UnreadableConfig
 from node.operator.hl7_senders import Sender
 
 _DIR = path_option("--dir", "directory", envvar="MEDLOCK_DIR", help="The node's directory.")
@@ -58,33 +54,30 @@ def show(*, directory: Path | None, file: Path | None, origin: bool) -> None:
 def validate(directory: Path | None, file: Path | None) -> None:
     """Validate a node's configuration.
 
-    With --dir, also checks its registered keys (clients/), apps.toml and staff.toml. Exits with
-    code 3 if anything is invalid.
+    With --dir, also checks that the node can start: its keys, ports and store, and every file that
+    it reads. Exits with code 3 if anything is invalid. Warnings do not change the exit code.
     """
     loaded = _load(directory, file)
+    warnings: list[NodeWarning] = []
     if directory is not None:
-        paths = Directory(directory)
-        RegisteredKeys(paths.clients_path).check()
-        _check_file(paths.apps_path, read_apps)
-        _check_file(paths.staff_path, read_names)
+        from cli.node.checks import examine  # noqa: PLC0415 - imports most of the node
+
+        forbid_core_dumps()
+        found = examine(Directory(directory), loaded.config)
+        if found.errors:
+            raise found.errors[0]
+        warnings = found.warnings
+    for warning in warnings:
+        print_progress(f"Warning: {warning.code}: {warning.cause}; {warning.fix}")
     changed = sorted(name for name, origin in loaded.origins.items() if origin != "default")
     print_document(
-        {"valid": True, "set": [SETTINGS[name].toml for name in changed]},
+        {
+            "valid": True,
+            "set": [SETTINGS[name].toml for name in changed],
+            "warnings": msgspec.to_builtins(warnings),
+        },
         f"valid: {len(changed)} of {len(SETTINGS)} settings are set, the others use defaults",
     )
-
-
-def _check_file(path: Path, parse: Callable[[bytes], object]) -> None:
-    if not path.exists():
-        return
-    try:
-        parse(read_bounded(path, BYTES_MAX))
-    except ValueError as problem:
-        raise UnreadableConfig(
-            f"{path}: {problem}",
-            why="the gateway ignores the whole file while any part of it is invalid",
-            fix="correct the file; the gateway reloads it without a restart",
-        ) from None
 
 
 def _load(directory: Path | None, file: Path | None) -> Loaded:

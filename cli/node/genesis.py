@@ -15,7 +15,7 @@ from cli.output import json_option, lines, print_document, print_progress, table
 from client.genesis_file import save_genesis
 from node.operator.directory import Directory, read_card, read_genesis
 from node.operator.errors import AlreadyExists, GenesisMismatch, InvalidArgument
-from node.operator.founding import PARAMETERS, make_genesis
+from node.operator.founding import PARAMETERS, founding_warnings, make_genesis
 
 genesis = click.Group("genesis")
 
@@ -64,6 +64,8 @@ def create(
     save_genesis(output, made)
     document = _document(made)
     print_document({**document, "file": str(output)}, _summary(document))
+    for warning in founding_warnings(made):
+        print_progress(f"Warning: {warning}")
     print_progress(f"Next: send {output} to every member, and confirm its fingerprint by phone.")
 
 

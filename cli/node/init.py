@@ -15,6 +15,7 @@ from chain.text import check_text, fingerprint
 from chain.types import MemberId, Role
 from cli.arguments import (
     EXISTING_FILE,
+    FILE,
     Fingerprint,
     check_address,
     check_peer_address,
@@ -22,6 +23,7 @@ from cli.arguments import (
     node_directory,
     require,
 )
+from cli.node.init_choices import Passphrase, PassphraseOptions, patient_systems
 from cli.output import json_option, print_document, print_progress
 from client.files import write_atomically
 from client.genesis_file import save_card, save_genesis
@@ -29,13 +31,11 @@ from client.wallets.passphrase import forbid_core_dumps
 from node.operator.directory import Directory, read_genesis
 from node.operator.errors import GenesisMismatch, InvalidArgument, InvalidGenesis
 from node.operator.keys import (
-    PASSPHRASE,
     Organization,
-    add_node,
-    find_passphrase,
     for_restore,
     new_node_keys,
     new_organization,
+    save_node_keys,
     save_organization,
 )
 from node.operator.tomlfile import node_toml
@@ -80,6 +80,24 @@ from storage.votes import VoteStore
     help="Encrypt the keys with the passphrase in this file, which the node reads at startup.",
 )
 @click.option(
+    "--new-passphrase-file",
+    type=FILE,
+    help="Generate the passphrase, and write it to this new file on other storage than --dir.",
+)
+@click.option(
+    "--passphrase-command",
+    metavar="COMMAND",
+    help="Get the passphrase from this command, such as a secret manager's, now and at startup.",
+)
+@click.option(
+    "--patient-system",
+    "systems",
+    metavar="URI",
+    multiple=True,
+    help="An identifier system of your patient numbers. Required for a hospital or clinic that "
+    "runs a node. Repeatable.",
+)
+@click.option(
     "--no-node", is_flag=True, help="Create only the keys and card, for a member without a node."
 )
 @click.option(
@@ -121,6 +139,12 @@ from storage.votes import VoteStore
     lambda given: not given["prefixes"] or (given["role"] and not given["restore"]),
     "--gs1-prefix is only for a new organization; a member's prefixes change by vote",
 )
+@require(
+    lambda given: (
+        sum(value is not None for name, value in given.items() if "passphrase" in name) < 2
+    ),
+    "pass only one of --passphrase-file, --new-passphrase-file and --passphrase-command",
+)
 @json_option
 def init(  # noqa: PLR0913 - one parameter per option
     *,
@@ -133,6 +157,9 @@ def init(  # noqa: PLR0913 - one parameter per option
     api_listen: str,
     p2p_listen: str,
     passphrase_file: Path | None,
+    new_passphrase_file: Path | None,
+    passphrase_command: str | None,
+    systems: tuple[str, ...],
     no_node: bool,
     genesis_path: Path | None,
     expected: str | None,
@@ -149,6 +176,8 @@ def init(  # noqa: PLR0913 - one parameter per option
     To restore a member:         --org ORG --role ROLE --genesis FILE --restore
 
     Adding a node keeps the member's wallets, so --dir may be a directory from `init --no-node`.
+
+    On a terminal, it asks for the passphrase file and the patient number systems if it needs them.
     """
     _check_names(org, name)
     check_address("--api-listen", api_listen)
@@ -159,6 +188,8 @@ def init(  # noqa: PLR0913 - one parameter per option
         _trusted_genesis(genesis_path, expected),
         address or p2p_listen,
         {"api.listen": api_listen, "p2p.listen": p2p_listen},
+        PassphraseOptions(passphrase_file, new_passphrase_file, passphrase_command),
+        systems,
     )
     check_peer_address(setup.address)
     forbid_core_dumps()
@@ -169,15 +200,14 @@ def init(  # noqa: PLR0913 - one parameter per option
             )
         created = new_organization(org, name or org, role, os.urandom, with_node=not no_node)
         if restore:
-            advice = setup.restore_member(created, passphrase_file, previous_dir)
+            advice = setup.restore_member(created, previous_dir)
         else:
-            advice = setup.create_member(replace(created, gs1_prefixes=prefixes), passphrase_file)
+            advice = setup.create_member(replace(created, gs1_prefixes=prefixes))
     elif setup.genesis is None or name or no_node:
         raise InvalidArgument("Missing option '--role'.")
     else:
-        advice = setup.create_node(passphrase_file, admitted=admitted)
+        advice = setup.create_node(admitted=admitted)
     print_document(setup.document())
-    _warn_of_stored_passphrase(setup.directory)
     print_progress(advice)
 
 
@@ -190,8 +220,10 @@ class _Setup:
     genesis: Genesis | None
     address: str
     settings: dict[str, object]
+    source: PassphraseOptions
+    systems: tuple[str, ...]
 
-    def create_member(self, organization: Organization, passphrase_file: Path | None) -> str:
+    def create_member(self, organization: Organization) -> str:
         """Saves a new organization's wallets, member card and keys in the node directory. Returns
         the text that tells the operator what to do next."""
         directory = self.directory
@@ -202,7 +234,7 @@ class _Setup:
                 fix="omit --role to add a node for that member, pass --restore if it has lost its "
                 "keys, or choose another --org",
             )
-        self._save(organization, passphrase_file)
+        self._save(organization, self.systems)
         if self.genesis is None:
             return (
                 f"Next: send {directory.card_path} to the member who creates the genesis file, "
@@ -216,21 +248,21 @@ class _Setup:
             f"phone.{waiting if organization.node else ''}"
         )
 
-    def restore_member(
-        self, organization: Organization, passphrase_file: Path | None, previous_dir: Path | None
-    ) -> str:
+    def restore_member(self, organization: Organization, previous_dir: Path | None) -> str:
         """Saves a suspended member's new wallets, restore card and keys in the node directory.
         `previous_dir` is its old node directory, whose keys are needed to read earlier records.
         Returns the text that tells the operator what to do next."""
         assert self.genesis is not None, "a restore has no genesis file"
-        previous = None
+        previous, systems = None, self.systems
         if previous_dir is not None:
             old = Directory(previous_dir)
-            previous = old.load_wallet(old.load_config({}, {}).config)
+            config = old.load_config({}, {}).config
+            previous = old.load_wallet(config)
+            systems = systems or config.gateway_patient_systems
             if previous.organization != self.org:
                 raise InvalidArgument(f"--previous-dir is not a directory of {self.org}")
         restored = for_restore(organization, self.genesis.hash, previous, os.urandom)
-        self._save(restored, passphrase_file)
+        self._save(restored, systems)
         warning = "" if previous else "Without --previous-dir, earlier records stay unreadable. "
         return (
             f"{warning}Next: send {self.directory.card_path} to another member, who runs medlock "
@@ -238,20 +270,22 @@ class _Setup:
             "every voter by phone. Start the node after the vote."
         )
 
-    def create_node(self, passphrase_file: Path | None, *, admitted: bool) -> str:
+    def create_node(self, *, admitted: bool) -> str:
         """Creates the keys and configuration of an existing member's new node, without changing the
         member's wallets. `admitted` says that the member joined after genesis. Returns the text
         that tells the operator what to do next."""
         directory = self.directory
         if directory.is_member_without_node(self.org):
             config = directory.load_config({}, {}).config
-            passphrase_file = passphrase_file or config.keys_passphrase_file
-            passphrase: bytes | None = find_passphrase(directory.keys_path, passphrase_file)
+            systems = self.systems or config.gateway_patient_systems
+            systems = patient_systems(systems, directory.card().member.role)
+            passphrase = self.source.for_added_node(directory, config)
             directory.complete()
             signer = ""
         elif admitted or self._is_founder():
-            passphrase = self._passphrase(passphrase_file)
-            directory.create()
+            directory.check_empty()
+            systems = patient_systems(self.systems, None)
+            passphrase = self._create_directory()
             signer = " --as WALLET"
         else:
             raise GenesisMismatch(
@@ -262,8 +296,9 @@ class _Setup:
                     "is already a member"
                 ),
             )
-        add_node(directory.keys_path, new_node_keys(self.org, os.urandom), passphrase, os.urandom)
-        self._complete(passphrase_file)
+        keys = new_node_keys(self.org, os.urandom)
+        save_node_keys(directory.keys_path, keys, passphrase.secret, os.urandom, passphrase.limits)
+        self._complete(passphrase, systems)
         return (
             f"Next: start the node with medlock run --dir {directory.path}. Then an administrator "
             "announces it through another member's node: medlock node announce --dir "
@@ -282,26 +317,32 @@ class _Setup:
             document["genesis_fingerprint"] = fingerprint(self.genesis.hash)
         return document
 
-    def _save(self, organization: Organization, passphrase_file: Path | None) -> None:
-        directory, passphrase = self.directory, self._passphrase(passphrase_file)
-        directory.create()
-        save_organization(directory.keys_path, organization, passphrase, os.urandom)
-        save_card(directory.card_path, organization.card((self.address,)))
-        self._complete(passphrase_file)
+    def _save(self, organization: Organization, systems: tuple[str, ...]) -> None:
+        self.directory.check_empty()
+        systems = patient_systems(systems, organization.role if organization.node else None)
+        passphrase = self._create_directory()
+        keys_path = self.directory.keys_path
+        save_organization(keys_path, organization, passphrase.secret, os.urandom, passphrase.limits)
+        save_card(self.directory.card_path, organization.card((self.address,)))
+        self._complete(passphrase, systems)
 
     def _is_founder(self) -> bool:
         founders = () if self.genesis is None else self.genesis.members
         return any(each.id == self.org for each in founders)
 
-    def _passphrase(self, file: Path | None) -> bytes | None:
-        return None if file is None else find_passphrase(self.directory.keys_path, file)
+    def _create_directory(self) -> Passphrase:
+        """Creates the empty directory, and returns the passphrase for its keys."""
+        passphrase = self.source.for_new_keys(self.directory)
+        self.directory.create()
+        passphrase.save()
+        return passphrase
 
-    def _complete(self, passphrase_file: Path | None) -> None:
-        """Writes node.toml, with the path of `passphrase_file`, and the genesis file if there is
-        one. If the member runs a node, also saves the node's address and an empty vote record."""
-        directory, settings = self.directory, dict(self.settings)
-        if passphrase_file is not None:
-            settings["keys.passphrase_file"] = str(passphrase_file.resolve())
+    def _complete(self, passphrase: Passphrase, systems: tuple[str, ...]) -> None:
+        """Writes node.toml, and the genesis file if there is one. If the member runs a node, also
+        saves the node's address and an empty vote record."""
+        directory, settings = self.directory, self.settings | passphrase.settings
+        if systems:
+            settings["gateway.patient_systems"] = systems
         write_atomically(directory.config_path, node_toml(settings).encode(), 0o644)
         if self.genesis is not None:
             save_genesis(directory.genesis_path, self.genesis)
@@ -335,13 +376,3 @@ def _check_names(org: str, name: str | None) -> None:
         ) from None
     except InvalidMessage as error:
         raise InvalidArgument(f"invalid --name: {error.cause}", origin=error) from None
-
-
-def _warn_of_stored_passphrase(directory: Directory) -> None:
-    path = directory.keys_path / PASSPHRASE
-    if path.exists():
-        print_progress(
-            f"Warning: the passphrase is stored next to the keys, in {path}, so anyone with this "
-            "disk can decrypt them. Move the file to separate storage, such as a mounted secret, "
-            "and set keys.passphrase_file in node.toml."
-        )

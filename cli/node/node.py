@@ -55,6 +55,7 @@ from node.operator.keys import (
     NodeKeys,
     add_consensus_key,
     change_passphrase,
+    check_new_passphrase,
     find_passphrase,
     node_entry,
     update_node_keys,
@@ -185,12 +186,16 @@ def change_passphrase_command(file: Path, path: Path) -> None:
     """
     directory = Directory(path)
     config, keys_path = directory.load_config({}, os.environ).config, directory.keys_path
-    new, configured = find_passphrase(keys_path, file), config.keys_passphrase_file
+    new, advice = find_passphrase(keys_path, file), ""
+    check_new_passphrase(new)
     with directory.lock(""):
         changed = change_passphrase(keys_path, directory.passphrase(config), new, os.urandom)
-        if configured is None:
+        if config.keys_passphrase_command:
+            advice = "\nnext: make keys.passphrase_command print the new passphrase"
+        elif config.keys_passphrase_file is not None:
+            advice = f"\nnext: put the new passphrase in {config.keys_passphrase_file}"
+        else:
             write_atomically(keys_path / PASSPHRASE, new + b"\n")
-    advice = "" if configured is None else f"\nnext: put the new passphrase in {configured}"
     print_document({"files": changed}, f"changed the passphrase of {', '.join(changed)}{advice}")
 
 

@@ -53,29 +53,39 @@ class _Network(msgspec.Struct):
 
 @click.command()
 @click.option("--wait", is_flag=True, help="Wait up to --timeout for the node to become ready.")
+@click.option("--all", "shows_all", is_flag=True, help="Also show tables and block consumers.")
 @connection_options
 @json_option
-def status(*, options: ConnectionOptions, wait: bool) -> int:
+def status(*, options: ConnectionOptions, wait: bool, shows_all: bool) -> int:
     """The full status requires a wallet that the node knows. Without one, the command shows only
     whether the node is ready and, if not, why. Only this short form exits with code 1 if the node
     is not ready."""
     address, wallet = resolve_optional_wallet(options)
     if wait:
         asyncio.run(_await_ready(address))
+    document = asyncio.run(fetch_status(address, wallet))
+    if "warnings" not in document:
+        return _print_public(document)
+    _print_status(document, shows_all=shows_all)
+    return Exit.OK
+
+
+async def fetch_status(address: Address, wallet: Wallet | None) -> dict[str, Any]:
+    """Returns a node's status. Without a `wallet` that the node knows, returns only the public
+    part, which has no warnings."""
     if wallet is None:
-        return _print_public(asyncio.run(_public_status(address)))
+        return await _public_status(address)
     try:
-        document = asyncio.run(_get_as(address, wallet, "/v1/status"))
+        document = await _get_as(address, wallet, "/v1/status")
     except ApiError as error:
         if error.code not in {"auth.not_verified", BEHIND}:
             raise
-        public = asyncio.run(_public_status(address))
+        public = await _public_status(address)
         if public["ready"]:  # The node has caught up, so the wallet really is unknown.
             raise
-        return _print_public(public)
+        return public
     genesis = fingerprint(bytes.fromhex(document["genesis_hash"]))
-    _print_status({"ready": not document["reasons"], "genesis_fingerprint": genesis, **document})
-    return Exit.OK
+    return {"ready": not document["reasons"], "genesis_fingerprint": genesis, **document}
 
 
 async def _await_ready(address: Address) -> None:
@@ -112,12 +122,14 @@ async def _public_status(address: Address) -> dict[str, Any]:
 
 
 def _print_public(document: dict[str, Any]) -> Exit:
-    print_document(document, lines(document | {"reasons": _reasons(document)}))
+    shown = dict.fromkeys(("ready", "reasons")) | document | {"reasons": _reasons(document)}
+    print_document(document, lines(shown))
     return Exit.OK if document["ready"] else Exit.CHECK_FAILED
 
 
-def _print_status(document: dict[str, Any]) -> None:
-    shown: dict[str, Any] = {name: _short(value) for name, value in document.items()}
+def _print_status(document: dict[str, Any], *, shows_all: bool) -> None:
+    shown: dict[str, Any] = dict.fromkeys(("ready", "reasons", "warnings"))  # These come first.
+    shown |= {name: _short(value) for name, value in document.items()}
     shown["reasons"] = _reasons(document)
     shown["warnings"] = _reasons(document, "warnings")
     shown["rules"] = _rules(document["rules"])
@@ -131,6 +143,10 @@ def _print_status(document: dict[str, Any]) -> None:
             shown["gateway"]["keys"] = _keys(document["gateway"]["keys"])
         if senders := document["gateway"].get("hl7v2"):
             shown["gateway"]["hl7v2"] = {name: _sender(each) for name, each in senders.items()}
+        if not shows_all:
+            shown["gateway"].pop("consumers", None)
+    if not shows_all:
+        del shown["tables"]
     print_document(document, lines(shown))
 
 

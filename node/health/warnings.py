@@ -20,6 +20,11 @@ WarningCode = Literal[
     "validator.missing_key",
     "validator.own_content",
     "checkpoint.unsaved",
+    "proposal.open",
+    "node.address",
+    "api.certificate",
+    "keys.passphrase_stored",
+    "keys.administrator_wallet",
     "backup.missing",
     "backup.outdated",
     "disk.scarce",
@@ -40,6 +45,7 @@ WarningCode = Literal[
     "gateway.key_shares",
     "gateway.superseded",
     "gateway.time_zone",
+    "gateway.patient_systems",
 ]
 WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
 

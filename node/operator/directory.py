@@ -33,6 +33,7 @@ from node.operator.errors import (
     InvalidCheckpoint,
     InvalidGenesis,
     InvalidMemberCard,
+    KeysUnavailable,
     OperatorError,
 )
 from node.operator.keys import (
@@ -43,6 +44,7 @@ from node.operator.keys import (
     load_node_keys,
     load_service_wallet,
 )
+from node.operator.passphrase_command import run_passphrase_command
 
 STAFF_FILE: Final = "staff.toml"
 APPS_FILE: Final = "apps.toml"
@@ -91,15 +93,23 @@ class Directory:
         self.expiry_path = path / "assertion-expiry"
         self.last_backup_path = path / "last-backup.json"
         self.lock_path = path / "lock"
+        self._printed: dict[tuple[str, ...], bytes] = {}
 
     def create(self) -> None:
         """Creates the node's directory tree. Raises `AlreadyExists` if it already has files."""
+        self.check_empty()
         try:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-            if self.contents():
-                raise AlreadyExists(f"{self.path} is not empty")
             for below in (self.keys_path, self.attachments_path, self.log_path):
                 below.mkdir(mode=0o700)
+        except OSError as error:
+            raise file_error(self.path, error) from None
+
+    def check_empty(self) -> None:
+        """Raises `AlreadyExists` if the directory exists and has files."""
+        try:
+            if self.path.is_dir() and self.contents():
+                raise AlreadyExists(f"{self.path} is not empty")
         except OSError as error:
             raise file_error(self.path, error) from None
 
@@ -107,6 +117,10 @@ class Directory:
         """Returns the paths in the directory, except for `lost+found`, which even a new disk
         has."""
         return [each for each in self.path.iterdir() if each.name != "lost+found"]
+
+    def contains(self, path: Path) -> bool:
+        """Returns whether `path`, after following all links, is in this directory."""
+        return path.resolve().is_relative_to(self.path.resolve())
 
     def has_node(self) -> bool:
         """Returns whether the directory has node keys. Some members do not run a node."""
@@ -241,12 +255,30 @@ class Directory:
         return None
 
     def has_passphrase(self, config: NodeConfig) -> bool:
-        """Returns whether the keys' passphrase file exists. It may be on an unmounted volume."""
-        return (config.keys_passphrase_file or self.keys_path / PASSPHRASE).exists()
+        """Returns whether the keys' passphrase has a source. A file may be on an unmounted
+        volume."""
+        file = config.keys_passphrase_file or self.keys_path / PASSPHRASE
+        return bool(config.keys_passphrase_command) or file.exists()
 
     def passphrase(self, config: NodeConfig) -> bytes:
-        """Returns the passphrase that encrypts the keys."""
-        return find_passphrase(self.keys_path, config.keys_passphrase_file)
+        """Returns the passphrase that encrypts the keys. A passphrase command runs only once."""
+        command = config.keys_passphrase_command
+        if not command:
+            return find_passphrase(self.keys_path, config.keys_passphrase_file)
+        if command not in self._printed:
+            self._check_may_run_command()
+            self._printed[command] = run_passphrase_command(command)
+        return self._printed[command]
+
+    def _check_may_run_command(self) -> None:
+        """Keeps the node's user from choosing a command that root runs with `medlock status`."""
+        for path in (self.path, self.config_path):
+            if path.exists() and (owner := path.stat().st_uid) not in {0, os.geteuid()}:
+                raise KeysUnavailable(
+                    f"{path} belongs to another user, so keys.passphrase_command was not run",
+                    why="that user could make you run any program",
+                    fix=f"run the command as that user: sudo -u '#{owner}' medlock ...",
+                )
 
     def _acquire(self, descriptor: int) -> None:
         for _ in range(LOCK_TRIES_MAX):

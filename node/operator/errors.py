@@ -133,7 +133,7 @@ class KeysUnavailable(OperatorError):
     number, code, kind = "E009", "keys.locked", Kind.MISCONFIGURED
     cause = "cannot unlock the keys"
     why = "the keys are encrypted with a passphrase"
-    fix = "set keys.passphrase_file in node.toml, or MEDLOCK_KEYS_PASSPHRASE_FILE"
+    fix = "set keys.passphrase_file or keys.passphrase_command in node.toml"
 
 
 class InsecurePermissions(OperatorError):

@@ -1,7 +1,8 @@
 """Builds a new network's genesis from member cards: the files in which the founding members publish
 their names, public keys and addresses. No other module decides the content of the genesis."""
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Final
 
@@ -13,6 +14,7 @@ from chain.genesis import Genesis, Parameters, check_genesis
 from ledger.versions import RULE_SETS
 from node.operator.directory import describe_invalid
 from node.operator.errors import InvalidMemberCard
+from node.operator.safety import is_local_address
 
 PARAMETERS: Final = Parameters.__struct_fields__
 NEW_NETWORK: Final = Parameters(
@@ -61,3 +63,21 @@ def make_genesis(
     except msgspec.ValidationError as error:
         raise InvalidMemberCard(f"invalid genesis: {error}") from None
     return made
+
+
+def founding_warnings(genesis: Genesis) -> Iterator[str]:
+    """Yields the reasons why a network with this valid genesis may not work in production."""
+    nodes = {member.id: member.node.addresses for member in genesis.members if member.node}
+    local = [name for name, addresses in nodes.items() if all(map(is_local_address, addresses))]
+    fix = "run medlock init again with --address HOST:PORT"
+    if local and len(nodes) > 1:
+        listed = ", ".join(f"{name} at {' or '.join(nodes[name])}" for name in local)
+        yield f"peers on other machines cannot reach {listed}. Unless this is a trial, {fix}."
+    users = Counter[str]()
+    for addresses in nodes.values():
+        users.update(set(addresses))
+    for address, count in users.items():
+        if count > 1:
+            yield f"{count} nodes have the same address, {address}. Their members must {fix}."
+    if genesis.validators.f == 0:
+        yield "fewer than four validators tolerate no failure. Admit more before you go live."

@@ -1,9 +1,8 @@
 """An organization's key files, which `medlock init` creates and `medlock run` unlocks.
 
 There are three: `keys/node.keys` with the node's consensus and transport keys, the administrator's
-wallet and the gateway's service wallet. One passphrase encrypts them all: either the operator's
-own, or a random one stored next to the keys, in which case file permissions are the only
-protection.
+wallet and the gateway's service wallet. One passphrase encrypts them all. A test network stores it
+next to the keys, in which case file permissions are the only protection.
 """
 
 import base64
@@ -27,19 +26,27 @@ from client.crypto.sealing import Random, new_private_key
 from client.errors import WalletError
 from client.files import read_bounded, write_atomically
 from client.redacted import Redacted
-from client.wallets.encrypted_file import FILE_BYTES_MAX, MODERATE, KdfLimits, relock
+from client.wallets.encrypted_file import FILE_BYTES_MAX, MODERATE, KdfLimits, limits_of, relock
 from client.wallets.key_replacement import activate_organization_key, with_pending_organization_key
 from client.wallets.passphrase import PASSPHRASE_BYTES_MAX
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
 from ledger.ids import restored_principal
-from node.operator.errors import InsecurePermissions, KeysUnavailable, NewerFile, NotANodeDirectory
+from node.operator.errors import (
+    InsecurePermissions,
+    InvalidArgument,
+    KeysUnavailable,
+    NewerFile,
+    NotANodeDirectory,
+)
 from p2p.tls import Identity
 
 NODE_KEYS: Final = "node.keys"
 SERVICE_WALLET: Final = "service.wallet"
 ADMINISTRATOR_WALLET: Final = "administrator.wallet"
 PASSPHRASE: Final = "passphrase"  # noqa: S105 - a file's name
-"""The file that stores the random passphrase if the operator did not supply one."""
+"""The file in keys/ that has the passphrase, unless node.toml names another source."""
+PASSPHRASE_CHARACTERS_MIN: Final = 15
+"""The least length of a new passphrase, as NIST SP 800-63B requires for a single factor."""
 RANDOM_PASSPHRASE: Final = KdfLimits(operations=1, memory_bytes=8_192)
 """The cost of deriving a key from a randomly generated passphrase. It is minimal, because such a
 passphrase cannot be guessed."""
@@ -184,17 +191,24 @@ def save_node_keys(
     write_atomically(keys_path / NODE_KEYS, _encrypt(secrets, passphrase, limits, random))
 
 
-def add_node(keys_path: Path, keys: NodeKeys, passphrase: bytes | None, random: Random) -> None:
-    """Saves node keys for an existing member, whose wallets may be stored elsewhere.
+def limits_for(keys_path: Path, passphrase: bytes) -> KdfLimits:
+    """Returns the cost of hashing `passphrase` for one more key file in `keys_path`, which is that
+    of the service wallet. Raises `OperatorError` if the passphrase does not open that wallet."""
+    wallet = keys_path / SERVICE_WALLET
+    if not wallet.exists():
+        return MODERATE
+    load_service_wallet(keys_path, passphrase)
+    return limits_of(read_bounded(wallet, FILE_BYTES_MAX))
 
-    If `passphrase` is None, generates a passphrase and stores it next to the keys.
-    """
-    stored = keys_path / PASSPHRASE
-    if passphrase is None:
-        passphrase = new_passphrase(random)
-        write_atomically(stored, passphrase + b"\n")
-    limits = RANDOM_PASSPHRASE if stored.exists() else MODERATE
-    save_node_keys(keys_path, keys, passphrase, random, limits)
+
+def check_new_passphrase(passphrase: bytes) -> None:
+    """Raises `InvalidArgument` if `passphrase` is too short for new keys or a new backup."""
+    if len(passphrase.decode(errors="replace").strip()) < PASSPHRASE_CHARACTERS_MIN:
+        raise InvalidArgument(
+            f"the passphrase has fewer than {PASSPHRASE_CHARACTERS_MIN} characters",
+            why="anyone with a copy of the encrypted file can try passphrases without a limit",
+            fix="use a random one: (umask 077; openssl rand -hex 32 > FILE)",
+        )
 
 
 def new_passphrase(random: Random) -> bytes:
@@ -341,7 +355,7 @@ def _decrypt(path: Path, raw: bytes, passphrase: bytes) -> _Secrets:
         raise KeysUnavailable(
             f"cannot decrypt {path}",
             why="the passphrase is wrong, or the file was modified",
-            fix="check keys.passphrase_file, or restore the keys from a backup",
+            fix="check keys.passphrase_file or keys.passphrase_command, or restore a backup",
         ) from None
 
 

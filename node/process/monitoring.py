@@ -5,6 +5,7 @@ A scraper cannot renew the API's short-lived tokens, and should not have a princ
 
 import hmac
 import math
+import time
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any, Final, cast
@@ -14,15 +15,18 @@ from prometheus_client import CONTENT_TYPE_LATEST, ProcessCollector, generate_la
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from ledger.queries import members
 from node.api.server.connection_limits import LimitedConnection
 from node.api.server.listener import Runner
-from node.backend import Backend
+from node.health.warnings import NodeWarning
+from node.node_backend import NodeBackend
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import InvalidSetting
 from node.operator.keys import read_secret
 from node.operator.last_backup import last_backup
 from node.operator.logs import stderr_queue
+from node.operator.safety import Installation, safety_warnings
 from node.process.disk_space import disk_capacity
 
 CONNECTIONS_MAX: Final = 8
@@ -60,16 +64,26 @@ class MachineCollector(Collector):
 
 
 def monitor(
-    backend: Backend, directory: Directory, config: NodeConfig, api: Runner
+    backend: NodeBackend, directory: Directory, config: NodeConfig, api: Runner
 ) -> list[Coroutine[Any, Any, None]]:
-    """Registers process and disk metrics, and adds the metrics port, if any, to the HTTP server
-    `api`. Returns coroutines that serve the port. Raises `OperatorError` if the token file is
-    unusable or the port cannot be opened."""
+    """Registers process and disk metrics and the warnings about the installation, and adds the
+    metrics port, if any, to the HTTP server `api`. Returns coroutines that serve the port. Raises
+    `OperatorError` if the token file is unusable or the port cannot be opened."""
+
+    def warnings() -> Iterator[NodeWarning]:
+        expires_s = None if api.certificate is None else api.certificate.expires_s
+        known = members(backend.store.state)
+        return safety_warnings(
+            Installation(directory, config, backend.me, known, expires_s, time.time())
+        )
+
+    if not config.development:  # A test network is disposable.
+        backend.health.warning_sources.append(warnings)
     ProcessCollector(registry=backend.registry)
     backend.registry.register(MachineCollector(directory, config, api))
     if config.metrics_listen is None:
         return []
-    is_allowed = _authorizer(config.metrics_token_file)
+    is_allowed = metrics_authorizer(config.metrics_token_file)
 
     async def respond(request: web.BaseRequest) -> web.Response:
         slot = cast("LimitedConnection", request.protocol).slot
@@ -86,7 +100,7 @@ def monitor(
     return [api.add_port(config.metrics_listen, respond, CONNECTIONS_MAX)]
 
 
-def _authorizer(token_file: Path | None) -> Callable[[str], bool]:
+def metrics_authorizer(token_file: Path | None) -> Callable[[str], bool]:
     """Returns a function that checks whether a metrics request's Authorization header has the
     bearer token in `token_file`. Without a file, the function accepts every request."""
     if token_file is None:

@@ -37,7 +37,7 @@ def test_every_command_reports_usage_errors_as_json(medlock: Terminal, name: str
 
 def test_the_names_that_tools_call_are_there() -> None:
     wanted = """
-        init run stop status peers why-stalled inspect votes.accept-loss
+        init run stop status doctor peers why-stalled inspect votes.accept-loss
         genesis.create config.show config.validate
         testnet.up testnet.ps testnet.logs testnet.kill testnet.pause testnet.resume
         testnet.restart testnet.partition testnet.latency testnet.heal testnet.demo testnet.down

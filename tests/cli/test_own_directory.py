@@ -25,6 +25,7 @@ from node.operator.directory import Directory
 from node.operator.keys import RANDOM_PASSPHRASE
 from tests.cli.command_tree import COMMANDS, options_of
 from tests.cli.terminal import Outcome, Terminal, descriptor, forget_settings
+from tests.support.installation import init_options, init_text
 from tests.support.randomness import random_bytes
 
 ROOT = Path(__file__).parents[2]
@@ -84,7 +85,14 @@ BY_PERSONS = {
     "patient transfer",
 }
 """Commands for patients, proxies, clinicians and auditors, whose wallets a node does not have."""
-WITHOUT_DIRECTORY = {"bench", "wallet cosign", "genesis create", "recovery restore", "simulate"}
+WITHOUT_DIRECTORY = {
+    "backup passphrase",
+    "bench",
+    "wallet cosign",
+    "genesis create",
+    "recovery restore",
+    "simulate",
+}
 OFFLINE = {"quorum install", "wallet export", "wallet forget", "wallet show"}
 WITH_WALLET = {name for name in COMMANDS if "--as" in options_of(name)}
 
@@ -192,18 +200,15 @@ def fake_node() -> Iterator[FakeNode]:
 
 @pytest.fixture(scope="module")
 def founded(fake_node: FakeNode, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A node directory whose passphrase is stored elsewhere, as `init` advises."""
+    """A node directory whose passphrase is stored elsewhere."""
     path = tmp_path_factory.mktemp("founded") / "hospital-a"
     listen = fake_node.url.removeprefix("http://")
     for command in (
-        f"init --org hospital-a --role hospital --dir {path} --api-listen {listen}",
+        f"init --org hospital-a --role hospital {init_text(path)} --api-listen {listen}",
         f"genesis create {path}/card.json -o {path}/genesis.json",
     ):
         with pytest.raises(SystemExit, match="0"):
             main(command.split())
-    moved = (path / "keys" / "passphrase").rename(path.parent / "secret")
-    with (path / "node.toml").open("a") as file:
-        file.write(f'\n[keys]\npassphrase_file = "{moved}"\n')
     return path
 
 
@@ -335,7 +340,7 @@ def test_reads_work_without_the_administrator_wallet(operator: Operator) -> None
 
 
 def test_member_without_a_node_must_pass_api(operator: Operator) -> None:
-    operator.terminal.run("init", "--org", "b", "--role", "clinic", "--no-node", "--dir", "b")
+    operator.terminal.run("init", "--org", "b", "--role", "clinic", "--no-node", *init_options("b"))
     failure = operator.run("consortium organization list", "--dir", "b", "--timeout", "0.1").error
     assert "--api with the URL" in failure["fix"]
     assert operator.caller(

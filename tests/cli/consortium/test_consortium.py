@@ -51,6 +51,7 @@ from tests.cli.terminal import Terminal
 from tests.ledger.governance_harness import card_of
 from tests.ledger.harness import ENCRYPTION
 from tests.support import next_version
+from tests.support.installation import init_options
 from tests.support.randomness import random_bytes
 from tests.support.waiting import until
 
@@ -464,7 +465,7 @@ def test_restore_needs_a_card_for_that_member_and_network(cli: GovernanceCommand
         path, file = cli.path / name, cli.path / f"{name}.json"
         save_genesis(file, genesis)
         cli.ok(
-            *("init", "--org", "hospital-b", "--role", "hospital", "--dir", path),
+            *("init", "--org", "hospital-b", "--role", "hospital", *init_options(path)),
             *("--genesis", file, "--restore"),
         )
         return path / "card.json"

@@ -10,11 +10,12 @@ from chain.genesis import Genesis
 from cli.main import cli
 from node.assembly import begin_chain
 from node.operator.directory import Directory, read_genesis
-from node.operator.keys import add_consensus_key, find_passphrase, load_node_keys
+from node.operator.keys import add_consensus_key, find_passphrase
 from storage.integrity import create_store
 from storage.votes import VoteStore
 from testnet.creation import Settings, make_testnet
 from tests.cli.terminal import Terminal
+from tests.support.installation import init_options
 from tests.support.randomness import random_bytes
 
 
@@ -26,7 +27,7 @@ def testnet(tmp_path: Path) -> Path:
 
 
 def keys_of(path: Path) -> list[bytes]:
-    keys = load_node_keys(path / "keys", find_passphrase(path / "keys"))
+    keys = Directory(path).load_keys(Directory(path).load_config({}, {}).config)
     return [key.public for key in keys.consensus]
 
 
@@ -47,10 +48,17 @@ class TestInit:
         path, genesis = tmp_path / "node", testnet / "genesis.json"
         address = ("--address", "pharmacy.example:7071")
         made = medlock.run(
-            "init", "--org", "pharmacy", "--genesis", genesis, "--dir", path, *address, "--json"
+            "init",
+            "--org",
+            "pharmacy",
+            "--genesis",
+            genesis,
+            *init_options(path),
+            *address,
+            "--json",
         )
         assert made.document["org"] == "pharmacy"
-        assert {each.name for each in (path / "keys").iterdir()} == {"node.keys", "passphrase"}
+        assert {each.name for each in (path / "keys").iterdir()} == {"node.keys"}
         assert read_genesis(path / "genesis.json") == read_genesis(genesis)
         votes = VoteStore(path / "votes")
         assert votes.load().condition == "ok"
@@ -84,7 +92,7 @@ class TestInit:
     ) -> None:
         path = tmp_path / "node"
         failure = medlock.run(
-            "init", "--genesis", testnet / "genesis.json", "--dir", path, *options, "--json"
+            "init", "--genesis", testnet / "genesis.json", *init_options(path), *options, "--json"
         )
         assert failure.error["number"] == code
         assert not path.exists()
@@ -94,7 +102,7 @@ class TestInit:
     ) -> None:
         path = testnet / "regulator"
         failure = medlock.run(
-            "init", "--org", "pharmacy", "--genesis", testnet / "genesis.json", "--dir", path
+            "init", "--org", "pharmacy", "--genesis", testnet / "genesis.json", *init_options(path)
         )
         assert failure.code == 3
         assert not (path / "keys" / "node.keys").exists()

@@ -29,6 +29,7 @@ from testnet.ports import free_ports
 from tests.cli.terminal import Outcome, Terminal
 from tests.gateway.keys.vault_data import OURS, all_rows, key_of, store_patient
 from tests.support.databases import url_of
+from tests.support.installation import init_options, store_passphrase
 from tests.support.randomness import random_bytes
 
 NODE, NEW, FILE = Path("node"), Path("new"), Path("file")
@@ -72,8 +73,9 @@ def _backed_up_node(medlock: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     """Creates `NODE`, and writes its backup to `FILE` while its database is open."""
     for module in ("gateway.backup", "node.operator.keys"):
         monkeypatch.setattr(f"{module}.MODERATE", keys.RANDOM_PASSPHRASE)
-    secret("passphrase", "correct horse\n")
-    assert medlock.run("init", "--org", "a", "--role", "hospital", "--dir", NODE).code == 0
+    secret("passphrase", "correct horse battery\n")
+    assert medlock.run("init", "--org", "a", "--role", "hospital", *init_options(NODE)).code == 0
+    store_passphrase(NODE)
     assert warnings(NODE)[0].startswith("backup.missing")
     for name in OWN_FILES:
         (NODE / name).parent.mkdir(exist_ok=True)
@@ -144,7 +146,7 @@ def test_restore_says_which_capture_jobs_are_lost(medlock: Terminal) -> None:
             job = Job(name * 16, OURS, at_ms, finished_ms, "rollback", (event,), 0, ())
             JobStore(vault.database).add(job)
     assert backup(medlock, "create", "second", "--dir", NODE).code == 0
-    assert b"urn:a:b" not in msgpack.encode(read_backup(Path("second"), b"correct horse"))
+    assert b"urn:a:b" not in msgpack.encode(read_backup(Path("second"), b"correct horse battery"))
     restored = backup(medlock, "restore", "second", "--dir", NEW)
     assert restored.document["unfinished_jobs"] == {"62" * 16: DAY_MS, "63" * 16: 2 * DAY_MS}
     assert "repeat each EPCIS request" in restored.err
@@ -167,7 +169,7 @@ def test_gateway_only_adds_the_missing_entries(medlock: Terminal, engine: str) -
         assert backup(medlock, *restore, NODE).code == 0
         for each in maps:
             assert each.items() == [(b"changed", b"newer"), (b"lost", b"canary")]
-    assert medlock.run("init", "--org", "b", "--role", "hospital", "--dir", NEW).code == 0
+    assert medlock.run("init", "--org", "b", "--role", "hospital", *init_options(NEW)).code == 0
     assert "is not a backup of" in backup(medlock, *restore, NEW).error["cause"]
 
 
@@ -178,7 +180,11 @@ def test_damaged_file_or_wrong_passphrase_restores_nothing(medlock: Terminal) ->
     outside = {"time_ms": 0, "files": {"../escaped": b""}, "passphrase": b"", "entries": {}}
     outside |= {"release": "0.0.1", "unfinished_jobs": {}}
     hostile = lock(
-        "medlock-backup", msgpack.encode(outside), b"correct horse", keys.RANDOM_PASSPHRASE, bytes
+        "medlock-backup",
+        msgpack.encode(outside),
+        b"correct horse battery",
+        keys.RANDOM_PASSPHRASE,
+        bytes,
     )
     cases = [(bad, "passphrase") for bad in (b"", whole[:-1], whole + b"x", wallet, hostile)]
     cases += [(bad, "passphrase") for bad in flipped] + [(whole, secret("wrong", "wrong").name)]

@@ -19,6 +19,7 @@ from storage.integrity import create_over
 from storage.leveldb import LevelKeyValues
 from tests.cli.terminal import Terminal
 from tests.support.databases import Server
+from tests.support.installation import init_options
 from tests.support.randomness import random_bytes
 
 OLD = b"old and never read at startup"
@@ -77,7 +78,7 @@ def flipped(raw: bytes, marker: bytes | None) -> bytes:
 
 def test_flipped_bit_is_reported_for_its_part(medlock: Terminal, tmp_path: Path) -> None:
     intact = tmp_path / "intact"
-    medlock.run("init", "--org", "hospital-a", "--role", "hospital", "--dir", intact)
+    medlock.run("init", "--org", "hospital-a", "--role", "hospital", *init_options(intact))
     medlock.run("genesis", "create", intact / "card.json", "-o", intact / "genesis.json")
     genesis = Directory(intact).genesis()
     pairs = LevelKeyValues.create(intact / "data")
@@ -121,7 +122,7 @@ def test_flipped_bit_in_postgresql_is_reported(
 ) -> None:
     path, server = tmp_path / "node", Server()
     request.addfinalizer(server.remove)
-    medlock.run("init", "--org", "hospital-a", "--role", "hospital", "--dir", path)
+    medlock.run("init", "--org", "hospital-a", "--role", "hospital", *init_options(path))
     medlock.run("genesis", "create", path / "card.json", "-o", path / "genesis.json")
     monkeypatch.setenv("MEDLOCK_GATEWAY_DATABASE", url := server.new_url())
     add_gateway(Directory(path), url)

@@ -10,6 +10,8 @@ from chain.card import card_fingerprint
 from chain.text import fingerprint
 from node.operator.directory import Directory, read_card, read_genesis
 from tests.cli.terminal import Terminal, forget_settings
+from tests.support.installation import init_options, passphrase_path
+from tests.support.settings import write
 
 GENESIS = Path("genesis.json")
 
@@ -30,7 +32,9 @@ def medlock(
 
 def init(medlock: Terminal, org: str, *options: object, path: str | None = None) -> Any:
     """Runs `init` and returns its JSON output or error."""
-    outcome = medlock.run("init", "--org", org, "--dir", path or org, *options, "--json")
+    folder = path or org
+    where = ("--dir", folder) if Path(folder, "keys").exists() else init_options(folder)
+    outcome = medlock.run("init", "--org", org, *where, *options, "--json")
     return outcome.error if outcome.code else outcome.document
 
 
@@ -48,7 +52,7 @@ def files(path: str) -> set[str]:
 
 class TestFingerprints:
     def test_init_and_card_print_the_card_fingerprint(self, medlock: Terminal) -> None:
-        made = medlock.run("init", "--org", "c", "--role", "clinic", "--dir", "c")
+        made = medlock.run("init", "--org", "c", "--role", "clinic", *init_options("c"))
         assert of_card("c") in made.out
         for where in (("c/card.json",), ("--dir", "c")):
             shown = medlock.run("consortium", "organization", "card", *where, "--json").document
@@ -96,7 +100,16 @@ class TestFingerprints:
 class TestNewcomer:
     def test_init_creates_a_complete_directory_before_admission(self, medlock: Terminal) -> None:
         made = medlock.run(
-            *("init", "--org", "lab", "--role", "clinic", "--dir", "lab", "--genesis", GENESIS)
+            *(
+                "init",
+                "--org",
+                "lab",
+                "--role",
+                "clinic",
+                *init_options("lab"),
+                "--genesis",
+                GENESIS,
+            )
         )
         assert of_genesis() in made.out
         assert of_card("lab") in made.out
@@ -131,15 +144,14 @@ class TestNewcomer:
 
     def test_recreates_a_node_after_losing_the_directory(self, medlock: Terminal) -> None:
         init(medlock, "lab", "--genesis", GENESIS, "--admitted")
-        assert files("lab/keys") == {"node.keys", "passphrase"}
+        assert files("lab/keys") == {"node.keys"}
         assert Directory(Path("lab")).genesis() == read_genesis(GENESIS)
         assert medlock.run("inspect", "--dir", "lab").code == 0
 
     @pytest.mark.slow
     def test_added_node_uses_the_configured_passphrase_file(self, medlock: Terminal) -> None:
-        moved = Path("b/keys/passphrase").rename("secret").resolve()
-        with Path("b/node.toml").open("a") as file:
-            file.write(f'\n[keys]\npassphrase_file = "{moved}"\n')
+        moved = passphrase_path("b").rename("secret").resolve()
+        write(Directory(Path("b")), "keys", f'passphrase_file = "{moved}"')
         assert init(medlock, "b", "--genesis", GENESIS)["org"] == "b"
         directory = Directory(Path("b"))
         config = directory.load_config({}, {}).config

@@ -24,6 +24,7 @@ from tests.cli.terminal import Terminal
 from tests.gateway.keys.vault_data import OURS
 from tests.ledger.consent_harness import access
 from tests.ledger.harness import record_of
+from tests.support.installation import init_options, store_passphrase
 from tests.support.randomness import random_bytes
 
 REPLACED_BY = {
@@ -47,7 +48,8 @@ def node(medlock: Terminal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     """A node directory whose gateway has run, with a new passphrase next to it."""
     monkeypatch.setattr(keys, "MODERATE", keys.RANDOM_PASSPHRASE)
     path = tmp_path / "node"
-    assert medlock.run("init", "--org", "a", "--role", "hospital", "--dir", path).code == 0
+    assert medlock.run("init", "--org", "a", "--role", "hospital", *init_options(path)).code == 0
+    store_passphrase(path)
     with closing(open_vault(path, passphrase_of(path), OURS, random_bytes)) as vault:
         EncryptedMap(vault.database, NAMESPACES[0]).put(b"name", b"Ada")
     local_log(path).close()
@@ -193,7 +195,7 @@ def test_restore_card_has_new_keys_and_its_wallet_keeps_the_old_ones(
 ) -> None:
     make_testnet(tmp_path / "net", Settings())
     old, new = Directory(tmp_path / "net" / "hospital-a"), Directory(tmp_path / "new")
-    init = ("init", "--org", "hospital-a", "--role", "hospital", "--dir", new.path)
+    init = ("init", "--org", "hospital-a", "--role", "hospital", *init_options(new.path))
     restore = ("--genesis", old.genesis_path, "--restore", "--previous-dir")
     for wrong, advice in (
         (("--restore",), "--restore requires --role and --genesis"),

@@ -22,12 +22,13 @@ from storage.attachments import AttachmentStore
 from storage.integrity import create_store
 from testnet.creation import Settings, make_testnet
 from tests.cli.terminal import Terminal
+from tests.support.installation import init_options, listen_options
 
 ROOT = Path(__file__).parents[3]
 
 
 def member(medlock: Terminal, path: Path, org: str, *options: str) -> Path:
-    outcome = medlock.run("init", "--org", org, "--role", "hospital", "--dir", path, *options)
+    outcome = medlock.run("init", "--org", org, "--role", "hospital", *init_options(path), *options)
     assert outcome.code == 0, outcome.err
     return path
 
@@ -42,7 +43,7 @@ def test_init_creates_a_card_that_genesis_accepts(medlock: Terminal, tmp_path: P
     assert read_card(b / "card.json").node is None
     assert (a / "votes").is_dir()
     assert not (b / "votes").exists()
-    assert medlock.run("config", "validate", "--dir", a).code == 0
+    assert medlock.run("config", "validate", "--dir", b).code == 0
     made = medlock.run(
         "genesis", "create", a / "card.json", b / "card.json", "-o", "genesis.json", "--json"
     )
@@ -125,33 +126,31 @@ def test_genesis_rejects_two_cards_of_one_member(medlock: Terminal, tmp_path: Pa
 def test_init_does_not_overwrite_an_existing_directory(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
     before = {path: path.read_bytes() for path in a.rglob("*") if path.is_file()}
-    again = medlock.run("init", "--org", "b", "--role", "clinic", "--dir", a, "--json")
+    again = medlock.run(
+        "init",
+        "--org",
+        "b",
+        "--role",
+        "clinic",
+        "--dir",
+        a,
+        "--json",
+    )
     assert (again.code, again.error["number"]) == (3, "E008")
     assert before == {path: path.read_bytes() for path in a.rglob("*") if path.is_file()}
 
 
 def test_init_accepts_a_passphrase_file(medlock: Terminal, tmp_path: Path) -> None:
     passphrase = tmp_path / "passphrase"
-    passphrase.write_text("correct horse\n", "utf-8")
+    passphrase.write_text("correct horse battery\n", "utf-8")
     passphrase.chmod(0o600)
-    a = member(medlock, tmp_path / "a", "hospital-a", "--passphrase-file", str(passphrase))
+    a, options = tmp_path / "a", ("--org", "hospital-a", "--role", "wholesaler")
+    assert medlock.run("init", *options, "--dir", a, "--passphrase-file", passphrase).code == 0
     directory = Directory(a)
     config = directory.load_config({}, {}).config
     assert config.keys_passphrase_file == passphrase
     assert directory.load_keys(config).member == "hospital-a"
     assert not (a / "keys" / "passphrase").exists()
-
-
-@pytest.mark.guarantee("P2")
-def test_init_warns_about_a_stored_passphrase(medlock: Terminal, tmp_path: Path) -> None:
-    directory = Directory(tmp_path / "a")
-    outcome = medlock.run("init", "--org", "a", "--role", "clinic", "--dir", directory.path)
-    stored = directory.keys_path / "passphrase"
-    assert f"Warning: the passphrase is stored next to the keys, in {stored}" in outcome.err
-    moved = stored.rename(tmp_path / "elsewhere")
-    with directory.config_path.open("a") as file:
-        file.write(f'\n[keys]\npassphrase_file = "{moved}"\n')
-    assert directory.load_keys(directory.load_config({}, {}).config).member == "a"
 
 
 def test_run_reports_a_missing_genesis_file(medlock: Terminal, tmp_path: Path) -> None:
@@ -174,7 +173,8 @@ def test_run_reports_a_missing_genesis_file(medlock: Terminal, tmp_path: Path) -
 def test_invalid_apps_or_staff_names_fail_validation(
     medlock: Terminal, tmp_path: Path, name: str, valid: str
 ) -> None:
-    a = member(medlock, tmp_path / "a", "hospital-a")
+    a = member(medlock, tmp_path / "a", "hospital-a", *listen_options())
+    medlock.run("genesis", "create", a / "card.json", "-o", a / "genesis.json")
     (a / name).write_text(f"{'ab' * 16} = {valid}")
     assert medlock.run("config", "validate", "--dir", a).code == 0
     for invalid in ("[", f"Lindqvist = {valid}", f"{'ab' * 16} = 5"):
@@ -189,7 +189,7 @@ def test_invalid_apps_or_staff_names_fail_validation(
 
 
 def test_invalid_client_keys_fail_validation_and_startup(medlock: Terminal, tmp_path: Path) -> None:
-    a = member(medlock, tmp_path / "a", "hospital-a", "--api-listen", "127.0.0.1:1")
+    a = member(medlock, tmp_path / "a", "hospital-a", *listen_options())
     create = ("genesis", "create", a / "card.json", "-o", a / "genesis.json")
     assert medlock.run(*create).code == 0
     registered = a / "clients" / f"{'ab' * 16}.jwks.json"

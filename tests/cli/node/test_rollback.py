@@ -18,6 +18,7 @@ from storage.integrity import create_store
 from storage.leveldb import LevelKeyValues
 from tests.cli.terminal import Terminal
 from tests.support.file_hashes import file_hashes
+from tests.support.installation import init_text
 from tests.support.waiting import TIMEOUT_S
 
 ACTIVE = [3, "0.2.0", 0, 7]
@@ -29,7 +30,7 @@ RULES = "needs version 3 of the rules"
 def node(medlock: Terminal, tmp_path: Path) -> Directory:
     made = Directory(tmp_path / "node")
     for command in (
-        f"init --org hospital-a --role hospital --dir {made.path}",
+        f"init --org hospital-a --role hospital {init_text(made.path)}",
         f"genesis create {made.card_path} --chain-id rollback -o {made.genesis_path}",
     ):
         outcome = medlock.run(*command.split())

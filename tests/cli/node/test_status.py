@@ -11,6 +11,7 @@ from chain.text import fingerprint
 from node.health.condition import Reason
 from tests.cli.member_commands import CommandNode, StaffedConsortium, save_wallets, serve_node
 from tests.cli.terminal import Outcome, Terminal, forget_settings
+from tests.support.installation import init_options
 
 OUT_OF_REACH = Reason("quorum.out_of_reach", "1 of 3 are connected", "medlock peers says who")
 CLOCK = Reason("clock.differs", "the clock is behind", "set it")
@@ -31,7 +32,7 @@ class WatchedNode:
     def stranger(self) -> Path:
         """Creates a non-member's directory that points at this node."""
         listen = ("--api-listen", self.url.removeprefix("http://"))
-        self.terminal.run("init", "--org", "new", "--role", "clinic", "--dir", "new", *listen)
+        self.terminal.run("init", "--org", "new", "--role", "clinic", *init_options("new"), *listen)
         return Path("new")
 
 
@@ -94,8 +95,22 @@ def test_full_status_includes_readiness(
 ) -> None:
     save_wallets(Path(), staffed_consortium)
     shown = watched.status("--api", watched.url, "--dir", ".", "--as", "regulator")
-    assert shown.out.split()[:2] == ["ready", "yes"]
+    assert shown.out.split()[:5] == ["ready", "yes", "reasons", "-", "warnings"]
     assert fingerprint(watched.node.genesis.hash) in shown.out
+
+
+def test_tables_and_consumers_need_an_option(
+    watched: WatchedNode, staffed_consortium: StaffedConsortium, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    save_wallets(Path(), staffed_consortium)
+    status = watched.node.status()
+    gateway = {"failures": {"count": 0, "first": []}, "consumers": {"index": 7}}
+    monkeypatch.setattr(watched.node, "status", lambda: status | {"gateway": gateway})
+    options = ("--api", watched.url, "--dir", ".", "--as", "hospital-a")
+    for name in ("tables", "consumers"):
+        assert name not in watched.status(*options).out
+        assert name in watched.status(*options, "--all").out
+        assert name in watched.status(*options, "--json").out
 
 
 def test_wait_returns_when_ready_or_reports_the_reason(watched: WatchedNode) -> None:

@@ -37,6 +37,7 @@ from tests.network.consortium.harness import (
 )
 from tests.network.harness import NODES
 from tests.network.tls import secure
+from tests.support.installation import init_options
 from tests.support.next_version import BulletinPost
 from tests.support.waiting import async_until
 
@@ -96,7 +97,8 @@ async def test_a_fifth_member_becomes_a_validator_and_reads_shared_records(
 
     api_at, p2p_at = (f"127.0.0.1:{port}" for port in free_ports(2))
     await consortium.medlock(
-        *("init", "--org", NEW, "--role", "clinic", "--genesis", consortium.genesis, "--dir", path),
+        *("init", "--org", NEW, "--role", "clinic", "--genesis", consortium.genesis),
+        *init_options(path),
         *("--api-listen", api_at, "--p2p-listen", p2p_at),
     )
     consortium.bases[NEW] = secure(path)

@@ -11,6 +11,7 @@ import pytest
 from testnet.ports import free_ports
 from tests.cli.terminal import Terminal, forget_settings
 from tests.network.tls import secure
+from tests.support.installation import init_text
 from tests.support.zygote import Fork
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -55,13 +56,13 @@ def machine(
 
 
 def test_a_later_member_adds_a_node_and_replaces_it_after_a_loss(machine: Machine) -> None:
-    api, _ = machine.init_node("--org a --role hospital --dir a")
-    machine.ok("init --org b --role regulator --dir b --no-node")
+    api, _ = machine.init_node(f"--org a --role hospital {init_text('a')}")
+    machine.ok(f"init --org b --role regulator {init_text('b')} --no-node")
     machine.ok("genesis create a/card.json b/card.json -o a/genesis.json")
     machine.start("a")
     machine.ok("status --dir a --wait")
     joining = "--org lab --genesis a/genesis.json"
-    machine.ok(f"init {joining} --role clinic --no-node --dir lab")
+    machine.ok(f"init {joining} --role clinic --no-node {init_text('lab')}")
     proposal = machine.ok("consortium organization admit lab/card.json --dir a")["proposal"]
     for founder in "ab":
         machine.ok(f"consortium proposal vote {proposal} for --dir {founder} --api {api}")
@@ -78,7 +79,7 @@ def test_a_later_member_adds_a_node_and_replaces_it_after_a_loss(machine: Machin
     machine.kill("lab")
     shutil.copytree("lab", "backup", ignore=shutil.ignore_patterns("node.keys", "votes", "data"))
     shutil.rmtree("lab")
-    _, address = machine.init_node(f"{joining} --admitted --dir lab")
+    _, address = machine.init_node(f"{joining} --admitted --dir lab --new-passphrase-file new")
     machine.start("lab")
     wallet = "--as backup/keys/administrator.wallet"
     assert machine.ok(f"node announce --dir lab --api {api} {wallet}")["addresses"] == [address]

@@ -13,6 +13,7 @@ from tests.ledger.governance_harness import suspension
 from tests.network.consortium.harness import MANUFACTURER, OLD_VERSION, WHOLESALER, A, B, Consortium
 from tests.network.harness import NODES
 from tests.network.tls import secure
+from tests.support.installation import init_options
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 SAMPLE = Path(__file__).parents[3] / "configs" / "samples" / "patient" / "patient.json"
@@ -43,7 +44,8 @@ async def test_restored_member_reads_its_old_records_and_the_thief_is_locked_out
     stolen, new = consortium.paths[A], tmp_path / "restored"
     api_at, p2p_at = (f"127.0.0.1:{port}" for port in free_ports(2))
     await consortium.medlock(
-        *("init", "--org", A, "--role", "hospital", "--genesis", consortium.genesis, "--dir", new),
+        *("init", "--org", A, "--role", "hospital", "--genesis", consortium.genesis),
+        *init_options(new),
         *("--restore", "--previous-dir", stolen, "--api-listen", api_at, "--p2p-listen", p2p_at),
     )
     opened = await consortium.run_as(B, *organization, "restore", A, new / "card.json")

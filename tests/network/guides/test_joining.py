@@ -24,6 +24,7 @@ from tests.network.consortium.harness import (
 from tests.network.harness import NODES
 from tests.network.tls import secure
 from tests.network.transcript import RunbookShell, runbook
+from tests.support.installation import init_options
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 
@@ -62,7 +63,8 @@ async def test_imported_node_serves_records_votes_and_is_the_source_of_another_i
     await change_validators(consortium, "remove", WHOLESALER, A, B, MANUFACTURER)
     api_at, p2p_at = (f"127.0.0.1:{port}" for port in free_ports(2))
     await consortium.medlock(
-        *("init", "--org", NEW, "--role", "clinic", "--genesis", consortium.genesis, "--dir", path),
+        *("init", "--org", NEW, "--role", "clinic", "--genesis", consortium.genesis),
+        *init_options(path),
         *("--api-listen", api_at, "--p2p-listen", p2p_at),
     )
     consortium.bases[NEW] = secure(path)

@@ -116,6 +116,7 @@ def test_the_operators_guide_prints_the_documented_output(shell: OperatorShell) 
     for block in blocks:
         shell.check(block)
     assert shell.running() == []
+    assert "no problems found" in blocks[-2][-1].output
 
     assert "FAILED" not in shell.run(
         "cd ../clone/dist && sha256sum --check SHA256SUMS || echo FAILED"

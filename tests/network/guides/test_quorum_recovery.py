@@ -12,6 +12,7 @@ import pytest
 from testnet.ports import free_ports
 from testnet.transcript import Command, Shell
 from tests.network.transcript import RunbookShell, runbook
+from tests.support.installation import init_text
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -92,7 +93,9 @@ def test_two_of_four_recover_commit_and_admit_two_new_validators(shell: Shell) -
         port = next(ports)
         api[org] = f"https://localhost:{port}"
         listen = f"--api-listen 127.0.0.1:{port} --p2p-listen 127.0.0.1:{next(ports)}"
-        return medlock(shell, f"init --org {org} --role hospital --dir {org} {listen} {options}")
+        return medlock(
+            shell, f"init --org {org} --role hospital {init_text(org)} {listen} {options}"
+        )
 
     founders = (*SURVIVORS, *GONE)
     for org in founders:

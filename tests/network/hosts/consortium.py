@@ -154,7 +154,7 @@ class Host:
         self.snapshots.append(snapshot)
 
     def back_up(self) -> None:
-        self.medlock(f"backup create {self.member}.backup --passphrase-file passphrase")
+        self.medlock(f"backup create {self.member}.backup --passphrase-file for-backups")
 
     def lose_disk(self) -> None:
         os.killpg(self.node.pid, signal.SIGKILL)
@@ -168,7 +168,7 @@ class Host:
 
     def restore_backup(self) -> None:
         """Follows "Replace a lost disk" in the runbooks, up to the start."""
-        self.medlock(f"backup restore {self.member}.backup --passphrase-file passphrase")
+        self.medlock(f"backup restore {self.member}.backup --passphrase-file for-backups")
         other = next(member for member in NODES if member != self.member)
         patiently(partial(self.medlock, f"node find-peers --api {url_of(other)}"))
 
@@ -200,6 +200,7 @@ class Consortium(Shell):
         subprocess.run(["mount", "--bind", names, "/etc/hosts"], check=True)
         self._give_files_to_user()
         self.run("umask 077; echo only for this campaign > passphrase")
+        self.run("umask 077; echo only for its backups > for-backups")
         keys, genesis, comparison, (_start_on_one_machine, *status), *_ = console_blocks(
             self._guide()
         )
@@ -226,8 +227,8 @@ class Consortium(Shell):
         for member, listen in re.findall(r"--org (\S+) .* --p2p-listen (\S+)", text):
             text = text.replace(listen, f"{self.hosts[member].name}:7071")
         options = f"--passphrase-file {self.folder}/passphrase --p2p-listen 0.0.0.0:7071 --address"
-        text = re.sub(r"--api-listen \S+ --p2p-listen", options, text)
-        text = re.sub(r"Warning: the passphrase .*\n", "", text)
+        text = re.sub(r"--new-passphrase-file \S+ --api-listen \S+ --p2p-listen", options, text)
+        text = re.sub(r"(The keys' passphrase is in|Warning: peers on other) .*\n", "", text)
         text = re.sub(r"(?m)^wholesaler +wholesaler .*", r"\g<0>\nGS1 prefixes of …", text)
         return text.replace("--role manufacturer", "--role manufacturer --gs1-prefix 9521141")
 

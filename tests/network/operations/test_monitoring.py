@@ -27,6 +27,7 @@ from tests.network.harness import medlock
 from tests.network.tls import authority, secure
 from tests.network.transcript import ROOT, RunbookShell, runbook
 from tests.support.certificates import Authority
+from tests.support.installation import init_options
 from tests.support.programs import require_program
 from tests.support.settings import write
 from tests.support.waiting import TIMEOUT_S, until
@@ -49,7 +50,7 @@ def node(tmp_path: Path) -> Directory:
     made = Directory(tmp_path / "node")
     api, p2p = (f"127.0.0.1:{port}" for port in free_ports(2))
     listen = ("--api-listen", api, "--p2p-listen", p2p)
-    medlock("init", "--org", "a", "--role", "hospital", "--dir", made.path, *listen)
+    medlock("init", "--org", "a", "--role", "hospital", *init_options(made.path), *listen)
     medlock("genesis", "create", made.card_path, "-o", made.genesis_path)
     write(made, "storage", "reserve_bytes = 0")
     secure(made.path)
@@ -138,6 +139,8 @@ def test_prometheus_with_the_guides_configuration_finds_every_series(
             return {each["metric"].get("code") for each in found}
 
         # A consortium of one has nobody to name as a key custodian.
+        until(lambda: "keys.administrator_wallet" in problems())
+        (node.keys_path / "administrator.wallet").unlink()
         until(lambda: problems() == {"backup.missing", "gateway.custodians"})
         passphrase = ("--passphrase-file", node.path / "token")
         medlock("backup", "create", tmp_path / "backup", "--dir", node.path, *passphrase)

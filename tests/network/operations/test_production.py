@@ -27,6 +27,12 @@ from tests.network.harness import NODES, medlock, running
 from tests.network.transcript import ROOT
 from tests.support import databases
 from tests.support.certificates import Authority
+from tests.support.installation import (
+    PATIENT_SYSTEM,
+    init_options,
+    passphrase_path,
+    store_passphrase,
+)
 from tests.support.programs import require_program
 from tests.support.randomness import random_bytes
 from tests.support.settings import write
@@ -42,7 +48,7 @@ def node(tmp_path: Path) -> Directory:
     made = Directory(tmp_path / "node")
     api, p2p = (f"127.0.0.1:{port}" for port in free_ports(2))
     listen = ("--api-listen", api, "--p2p-listen", p2p)
-    medlock("init", "--org", "a", "--role", "hospital", "--dir", made.path, *listen)
+    medlock("init", "--org", "a", "--role", "hospital", *init_options(made.path), *listen)
     medlock("genesis", "create", made.card_path, "-o", made.genesis_path)
     return made
 
@@ -82,6 +88,40 @@ def test_commands_reach_their_own_node_with_any_certificate(
         error = medlock("peers", "--dir", other, exit_code=4).err
         assert "api.tls" in error
         assert "nothing is listening" not in error
+
+
+def test_status_and_doctor_agree_on_what_is_unsafe(node: Directory, tmp_path: Path) -> None:
+    here, authority = ("--dir", node.path, "--json"), Authority(tmp_path / "authority")
+
+    def warnings() -> set[str]:
+        shown = {warning["code"] for warning in medlock("status", *here).document["warnings"]}
+        found = medlock("doctor", *here, exit_code=1).document
+        assert ({finding["code"] for finding in found["findings"]}, found["skipped"]) == (shown, [])
+        return shown
+
+    store_passphrase(node.path)
+    authority.issue(node.path, NAME, days=(-1, 5))
+    write(node, "api", 'tls_certificate = "api.pem"\ntls_key = "api.key"')
+    write(node, "gateway", "patient_systems = []")
+    unsafe = {"keys.passphrase_stored", "keys.administrator_wallet", "gateway.patient_systems"}
+    others = {"backup.missing", "gateway.custodians"}
+    with started(node):
+        assert warnings() == unsafe | others | {"api.certificate"}
+        authority.issue(node.path, NAME, days=(-1, 90))
+        medlock("node", "reload", *here)
+        assert warnings() == unsafe | others
+        medlock("config", "validate", *here)
+
+    vault = (node.keys_path / "passphrase").rename(tmp_path / "vault")
+    write(node, "keys", f'passphrase_command = ["sh", "-c", "cat {vault}; exit 1"]')
+    failed = medlock("run", *here, exit_code=3).err
+    assert "exited with status 1" in failed
+    assert vault.read_text().strip() not in failed
+    write(node, "keys", f'passphrase_command = ["cat", "{vault}"]')
+    write(node, "gateway", f'patient_systems = ["{PATIENT_SYSTEM}"]')
+    medlock("config", "validate", *here)
+    with started(node):
+        assert warnings() == others | {"keys.administrator_wallet"}
 
 
 def test_testnet_commands_reach_their_nodes_with_any_certificate(tmp_path: Path) -> None:
@@ -147,7 +187,7 @@ def proxy_port(node: Directory, tmp_path: Path) -> Iterator[int]:
     nginx, authority = require_program("nginx", "nginx"), Authority(tmp_path / "authority")
     authority.issue(tmp_path, NAME, "localhost")
     shutil.copy(authority.root, tmp_path / "ca.pem")
-    (node.keys_path / "passphrase").rename(tmp_path / "passphrase")
+    passphrase_path(node.path).rename(tmp_path / "passphrase")
     port, api, p2p, metrics = free_ports(4)
     changes = {
         'postgresql://[^"]*': databases.server().new_url(),

@@ -1,0 +1,280 @@
+"""The checks of a node's directory, for `medlock doctor` and `medlock config validate`.
+
+A check raises `OperatorError` for what the node could not start with or use, and returns warnings
+about the rest. It calls the functions that the node calls, and changes none of the node's data.
+"""
+
+import os
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.genesis import Member
+from cli.connection import base_url
+from client.files import read_bounded
+from gateway.backup import configured_files
+from gateway.core.operator_file import BYTES_MAX
+from gateway.hl7v2.credentials import Credentials
+from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, open_vault_key
+from gateway.plugin import category_rules_of, time_zone_of
+from gateway.signin.apps.registry import read_apps
+from gateway.signin.staff_names import read_names
+from ledger.queries import members
+from ledger.schema.identity import OrganizationEntry
+from node.api.auth.registered_keys import RegisteredKeys
+from node.api.server.listener import load_certificate, open_port
+from node.blocks.objects import connect, fix_for
+from node.health.warnings import NodeWarning
+from node.maintenance.inspection import unchanged_database
+from node.maintenance.versions import check_versions
+from node.operator.config import NodeConfig, split_address
+from node.operator.directory import SALVAGE_FILE, Directory, file_error
+from node.operator.errors import (
+    OBJECT_ERRORS,
+    ObjectsLeftBehind,
+    OperatorError,
+    UnreadableConfig,
+    store_error,
+)
+from node.operator.keys import SERVICE_WALLET, load_node_keys, load_service_wallet, read_secret
+from node.operator.last_backup import backup_warnings
+from node.operator.proxy import outgoing_proxy
+from node.operator.safety import Installation, safety_warnings
+from node.process.disk_space import WARN_PERCENT, DiskSpace, disk_capacity
+from node.process.monitoring import metrics_authorizer
+from node.process.reload import tls_files
+from storage.disk import UnchangedDisk
+from storage.errors import ObjectStoreProblem, StoreProblem
+from storage.integrity import open_over
+
+_PRIVILEGED_PORTS: Final = range(1, 1_024)
+
+
+@dataclass(slots=True)
+class Examination:
+    """The results of the checks, and what earlier checks have learned for later ones."""
+
+    directory: Directory
+    config: NodeConfig
+    is_running: bool
+    errors: list[OperatorError] = field(default_factory=list)
+    warnings: list[NodeWarning] = field(default_factory=list)
+    me: str = ""
+    members: Sequence[Member | OrganizationEntry] = ()
+    certificate_expires_s: float | None = None
+
+    @property
+    def has_gateway(self) -> bool:
+        has_wallet = (self.directory.keys_path / SERVICE_WALLET).exists()
+        return self.config.gateway_enabled and has_wallet and self.directory.has_node()
+
+
+def examine(directory: Directory, config: NodeConfig) -> Examination:
+    """Runs all checks, even if some fail."""
+    found = Examination(directory, config, is_running=directory.running() is not None)
+    for check in _CHECKS:
+        try:
+            found.warnings += check(found) or ()
+        except OperatorError as error:
+            _add_error(found, error)
+        except StoreProblem as problem:
+            _add_error(found, store_error(problem, directory.path))
+        except OSError as error:
+            _add_error(found, file_error(Path(error.filename or directory.path), error))
+    return found
+
+
+def _add_error(found: Examination, error: OperatorError) -> None:
+    """Adds `error`, unless an earlier check has failed for the same cause."""
+    if all(known.cause != error.cause for known in found.errors):
+        found.errors.append(error)
+
+
+def _client_keys(found: Examination) -> None:
+    RegisteredKeys(found.directory.clients_path).check()
+
+
+def _apps(found: Examination) -> None:
+    _parse_file(found.directory.apps_path, read_apps)
+
+
+def _staff(found: Examination) -> None:
+    _parse_file(found.directory.staff_path, read_names)
+
+
+def _parse_file(path: Path, parse: Callable[[bytes], object]) -> None:
+    if not path.exists():
+        return
+    try:
+        parse(read_bounded(path, BYTES_MAX))
+    except ValueError as problem:
+        raise UnreadableConfig(
+            f"{path}: {problem}",
+            why="the gateway ignores the whole file while any part of it is invalid",
+            fix="correct the file; the gateway reloads it without a restart",
+        ) from None
+
+
+def _genesis(found: Examination) -> None:
+    if found.directory.has_node():
+        found.directory.genesis()
+        found.directory.members()
+
+
+def _keys(found: Examination) -> None:
+    directory = found.directory
+    passphrase = directory.passphrase(found.config)
+    if directory.has_node():
+        found.me = load_node_keys(directory.keys_path, passphrase).member
+    if found.has_gateway or not directory.has_node():
+        load_service_wallet(directory.keys_path, passphrase)
+    files = (directory.path / GATEWAY_FOLDER).glob("*")
+    is_new = all(path.name.startswith(SALVAGE_FILE) for path in files)
+    if found.has_gateway and (not is_new or (directory.keys_path / VAULT_KEY).exists()):
+        open_vault_key(directory.keys_path, passphrase, os.urandom, create=False)
+
+
+def _certificate(found: Examination) -> None:
+    if files := tls_files(found.config):
+        found.certificate_expires_s = load_certificate(files).expires_s
+
+
+def _metrics(found: Examination) -> None:
+    if found.config.metrics_listen is not None:
+        metrics_authorizer(found.config.metrics_token_file)
+
+
+def _proxy(found: Examination) -> None:
+    outgoing_proxy(found.config)
+
+
+def _object_store(found: Examination) -> Iterator[NodeWarning]:
+    objects = connect(found.directory, found.config, found.me)
+    if objects is None or not found.me:
+        return
+    try:
+        with closing(objects):
+            objects.check()
+    except ObjectStoreProblem as problem:
+        cause, error = f"{objects.url}: {problem.cause}", OBJECT_ERRORS.get(problem.code)
+        if error is None:
+            yield NodeWarning("objects.failing", cause, fix_for(problem))
+        # A node claims its prefix at its first start.
+        elif error is not ObjectsLeftBehind or found.directory.objects_path.exists():
+            raise error(cause) from None
+
+
+def _gateway_settings(found: Examination) -> None:
+    config = found.config
+    if not config.gateway_enabled:
+        return
+    time_zone_of(config)
+    category_rules_of(config)
+    if config.oidc_issuer is not None and config.oidc_client_secret_file is not None:
+        read_secret(config.oidc_client_secret_file)
+
+
+def _hl7v2_senders(found: Examination) -> None:
+    if found.has_gateway and found.config.hl7v2_listen is not None:
+        senders = found.config.hl7v2_senders.values()
+        uses_tls = any(sender.certificate for sender in senders)
+        Credentials(senders, found.directory.path, tls_files(found.config) if uses_tls else None)
+
+
+def _other_files(found: Examination) -> None:
+    """Opens every file that the settings name, since the node reads some only on first use."""
+    for path in configured_files(found.directory, found.config):
+        if not any(str(path) in error.cause for error in found.errors):
+            path.open("rb").close()
+
+
+def _ports(found: Examination) -> None:
+    config = found.config
+    if found.is_running or not found.directory.has_node():
+        return
+    addresses = [config.api_listen, config.p2p_listen, config.metrics_listen]
+    if found.has_gateway:
+        addresses.append(config.hl7v2_listen)
+    with ExitStack() as opened:  # They stay open, to find two settings with the same port.
+        for host, port in map(split_address, filter(None, addresses)):
+            # A service manager may give the node a privilege that this command lacks.
+            if port not in _PRIVILEGED_PORTS or os.geteuid() == 0:
+                opened.enter_context(open_port(host, port))
+
+
+def _disk(found: Examination) -> Iterator[NodeWarning]:
+    total, free = disk_capacity(found.directory.path, found.config.storage_quota_bytes)
+    # With this much room, there is nothing to report, and `check` would create the reserve file.
+    if 100 * (free - found.config.storage_reserve_bytes) <= WARN_PERCENT * total:
+        space = DiskSpace(found.directory, found.config, time.monotonic)
+        space.check()
+        yield from space.warnings()
+
+
+def _chain(found: Examination) -> None:
+    """Opens a stopped node's store as the node would, and reads the members from it."""
+    directory = found.directory
+    if found.is_running or not directory.has_node():
+        return
+    genesis = directory.genesis()
+    if not directory.data_path.exists():
+        found.members = genesis.members
+    if directory.path.stat().st_uid != os.geteuid():
+        return  # The lock and the temporary files would belong to the wrong user.
+    with directory.lock(base_url(found.config)):
+        check_versions(directory, found.config)
+        if not directory.data_path.exists():
+            return
+        with (
+            unchanged_database(directory, directory.data_path) as pairs,
+            closing(open_over(pairs, directory.data_path, genesis.hash, UnchangedDisk())) as store,
+        ):
+            found.members = members(store.state)
+
+
+def _safety(found: Examination) -> Iterator[NodeWarning]:
+    directory, me, known = found.directory, found.me, found.members
+    if found.config.development:
+        return
+    if directory.card_path.exists():
+        own = directory.card().member
+        me = own.id
+        if all(member.id != me for member in known):
+            # The card has the member's role, but its address may have been replaced since.
+            known = (*known, replace(own, node=None))
+    expires_s = found.certificate_expires_s
+    if directory.has_node():
+        yield from safety_warnings(
+            Installation(directory, found.config, me, known, expires_s, time.time())
+        )
+
+
+def _backup(found: Examination) -> Iterator[NodeWarning]:
+    if not found.config.development:
+        yield from backup_warnings(found.directory)
+
+
+_CHECKS: Final[tuple[Callable[[Examination], Iterable[NodeWarning] | None], ...]] = (
+    _client_keys,
+    _apps,
+    _staff,
+    _genesis,
+    _keys,
+    _certificate,
+    _metrics,
+    _proxy,
+    _object_store,
+    _gateway_settings,
+    _hl7v2_senders,
+    _other_files,
+    _ports,
+    _disk,
+    _chain,
+    _safety,
+    _backup,
+)
