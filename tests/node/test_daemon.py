@@ -25,5 +25,6 @@ def test_attachment_index_uses_the_configured_compression(
 
     monkeypatch.setattr("storage.leveldb.plyvel.DB", watched)
     for _ in range(2):
-        _open_attachments(tmp_path / "attachments", NodeConfig(leveldb_compression=setting)).close()
+        config = NodeConfig(leveldb_compression=setting)
+        _open_attachments(tmp_path / "attachments", config, SystemClock()).close()
     assert seen == [passed] * 3, "created once and opened twice"
