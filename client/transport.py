@@ -319,26 +319,9 @@ class Transport:
                     response, chunks, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
                 )
         except ProxyFailed as error:
-            fix = "check HTTPS_PROXY and the proxy's rules, or add the node's host to NO_PROXY"
-            failure = ApiError("api.proxy", str(error), fix)
-            # With these statuses, the proxy is busy or cannot reach the node yet.
-            if error.status in _RETRY_STATUSES and not call.once:
-                raise _Retry(failure) from None
-            raise failure from None
-        except aiohttp.ClientConnectorCertificateError as error:
-            reason = getattr(error.certificate_error, "verify_message", "verification failed")
-            raise ApiError(
-                "api.tls",
-                f"the node's certificate is not trusted ({reason})",
-                "use a host name that is in the certificate, and set SSL_CERT_FILE to the root of "
-                "a private authority; the node must send a current certificate with its chain",
-            ) from None
-        except aiohttp.ClientSSLError, aiohttp.ServerFingerprintMismatch:
-            raise ApiError(
-                "api.tls",
-                "the node's certificate is not trusted, or the node does not use TLS",
-                "check the address and the certificate",
-            ) from None
+            raise _proxy_error(error, once=call.once) from None
+        except (aiohttp.ClientSSLError, aiohttp.ServerFingerprintMismatch) as error:
+            raise _tls_error(error) from None
         except aiohttp.ClientResponseError:
             raise unusable("the response is not valid HTTP") from None
         except _CONNECTION_ERRORS as error:
@@ -576,6 +559,31 @@ def _connection_error(error: BaseException) -> ApiError:
     if isinstance(error, TimeoutError):
         return ApiError(_TIMEOUT, "the node did not respond in time", "try again")
     return ApiError(_CONNECTION_LOST, "the connection was lost", "try again")
+
+
+def _proxy_error(error: ProxyFailed, *, once: bool) -> ApiError | _Retry:
+    fix = "check HTTPS_PROXY and the proxy's rules, or add the node's host to NO_PROXY"
+    failure = ApiError("api.proxy", str(error), fix)
+    # With these statuses, the proxy is busy or cannot reach the node yet.
+    if error.status in _RETRY_STATUSES and not once:
+        return _Retry(failure)
+    return failure
+
+
+def _tls_error(error: aiohttp.ClientError) -> ApiError:
+    if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        reason = getattr(error.certificate_error, "verify_message", "verification failed")
+        return ApiError(
+            "api.tls",
+            f"the node's certificate is not trusted ({reason})",
+            "use a host name that is in the certificate, and set SSL_CERT_FILE to the root of "
+            "a private authority; the node must send a current certificate with its chain",
+        )
+    return ApiError(
+        "api.tls",
+        "the node's certificate is not trusted, or the node does not use TLS",
+        "check the address and the certificate",
+    )
 
 
 def _stalled(what: str, limit_s: float) -> ApiError:

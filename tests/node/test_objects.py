@@ -46,6 +46,7 @@ from tests.support.object_store import (
     server,
     write_credentials,
 )
+from tests.support.proxy import CREDENTIALS, proxy_server
 from tests.support.randomness import random_bytes
 from tests.support.settings import write
 from tests.support.waiting import TIMEOUT_S, async_until
@@ -299,6 +300,19 @@ def test_documents_move_to_a_store_that_matches_only_bare_etags(node: Node) -> N
     assert (node.warning(), node.files()) == ("", set())
     assert [node.store.read(name(raw)) for raw in (new, begun)] == [new, begun]
     assert node.prefix.names() == {"medlock-owner", name(new).hex(), name(begun).hex()}
+
+
+def test_documents_pass_through_a_proxy(tmp_path: Path) -> None:
+    raw, prefix = random_bytes(LARGE_BYTES_MIN), server().new_prefix()
+    with proxy_server(tmp_path) as proxy:
+        account = proxy.publish(prefix.url), ACCESS_KEY, SECRET_KEY, "a node"
+        objects = ObjectStore(*account, proxy=proxy.url, proxy_credentials=CREDENTIALS)
+        with closing(objects):
+            objects.check(may_claim=True)
+            objects.write(name(raw), len(raw), [raw])
+            assert objects.read(name(raw), 0, len(raw)) == raw
+            objects.delete(name(raw))
+            assert list(objects.listing()) == []
 
 
 @pytest.mark.parametrize("is_claimed", [False, True], ids=["new prefix", "claimed prefix"])
