@@ -90,8 +90,8 @@ def examine(directory: Directory, config: NodeConfig) -> Examination:
 
 
 def _add_error(found: Examination, error: OperatorError) -> None:
-    """Adds `error`, unless an earlier check has failed for the same cause."""
-    if all(known.cause != error.cause for known in found.errors):
+    """Adds `error`, unless an earlier check has raised the same one, such as for a shared file."""
+    if all(known.document() != error.document() for known in found.errors):
         found.errors.append(error)
 
 
@@ -188,9 +188,10 @@ def _hl7v2_senders(found: Examination) -> None:
 
 def _other_files(found: Examination) -> None:
     """Opens every file that the settings name, since the node reads some only on first use."""
+    if found.errors:
+        return  # An earlier check may have reported the same file in other words.
     for path in configured_files(found.directory, found.config):
-        if not any(str(path) in error.cause for error in found.errors):
-            path.open("rb").close()
+        path.open("rb").close()
 
 
 def _ports(found: Examination) -> None:

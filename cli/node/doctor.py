@@ -78,7 +78,7 @@ def doctor(path: Path, timeout_s: float) -> int:
             _open_database(found)
     except MedlockError as error:
         problem = error if isinstance(error, OperatorError) else explain(error)
-        if all(finding.cause != problem.cause for finding in findings):
+        if all(finding.code != problem.code for finding in findings):
             findings.append(Finding("warning", problem.code, problem.cause, problem.fix))
     return _report(findings, skipped)
 

@@ -69,7 +69,7 @@ def founding_warnings(genesis: Genesis) -> Iterator[str]:
     """Yields the reasons why a network with this valid genesis may not work in production."""
     nodes = {member.id: member.node.addresses for member in genesis.members if member.node}
     local = [name for name, addresses in nodes.items() if all(map(is_local_address, addresses))]
-    fix = "run medlock init again with --address HOST:PORT"
+    fix = "create new cards with medlock init --address HOST:PORT"
     if local and len(nodes) > 1:
         listed = ", ".join(f"{name} at {' or '.join(nodes[name])}" for name in local)
         yield f"peers on other machines cannot reach {listed}. Unless this is a trial, {fix}."

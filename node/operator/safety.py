@@ -56,10 +56,11 @@ def _passphrase(installation: Installation) -> Iterator[NodeWarning]:
     directory = installation.directory
     for path in (directory.keys_path / PASSPHRASE, installation.config.keys_passphrase_file):
         if path is not None and os.path.lexists(path) and directory.contains(path):
+            name = os.path.relpath(path, directory.path)
             yield NodeWarning(
                 "keys.passphrase_stored",
-                f"the passphrase is stored with the keys, in DIR/"
-                f"{os.path.relpath(path, directory.path)}, so anyone with this disk can use them",
+                f"the passphrase is stored with the keys, in DIR/{name}, so anyone with this disk "
+                "can use them",
                 "move that file to other storage, and set keys.passphrase_file or "
                 "keys.passphrase_command in node.toml",
             )

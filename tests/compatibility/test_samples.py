@@ -21,6 +21,9 @@ def ids(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
 def test_node_directory_and_wallet(medlock: Terminal, ids: Any) -> None:
     ok(medlock, "inspect --deep --dir node")
     agree_to_switch(medlock, "node")
+    ok(medlock, "config validate --dir node")
+    found = medlock.run("doctor", "--dir", "node", "--json").document["findings"]
+    assert [finding["code"] for finding in found] == ["config.development"]
     with running(medlock, "node") as get:
         assert "Asthma" in ok(medlock, f"record get {ids['record']} {PATIENT}")
         assert "hospital-b" in ok(medlock, f"consent list {PATIENT}")
