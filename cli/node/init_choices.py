@@ -12,7 +12,7 @@ import click
 from chain.types import Role
 from cli.output import print_progress
 from client.files import write_atomically
-from client.wallets.encrypted_file import KdfLimits
+from client.wallets.encrypted_file import MODERATE, KdfLimits
 from ledger.authority import TREATING_ROLES
 from node.operator import keys
 from node.operator.config import NodeConfig
@@ -56,7 +56,7 @@ class PassphraseOptions:
         config = self._config(directory)
         secret = directory.passphrase(config)
         keys.check_new_passphrase(secret)
-        return Passphrase(secret, keys.MODERATE, _settings(config))
+        return Passphrase(secret, MODERATE, _settings(config))
 
     def for_added_node(self, directory: Directory, config: NodeConfig) -> Passphrase:
         """Returns the passphrase of the wallets in `directory`, which the node's keys share."""

@@ -20,7 +20,7 @@ LONG = "correct horse battery staple"
 
 @pytest.fixture(autouse=True)
 def _cheap_hashing(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in ("gateway.backup", "node.operator.keys"):
+    for module in ("gateway.backup", "node.operator.keys", "cli.node.init_choices"):
         monkeypatch.setattr(f"{module}.MODERATE", keys.RANDOM_PASSPHRASE)
 
 
