@@ -236,7 +236,7 @@ def _node_settings(node: TestnetNode, settings: Settings) -> dict[str, object]:
         system = f"urn:example:{node.org}:mrn"
         made["gateway.patient_systems"] = tuple(dict.fromkeys((*PATIENT_SYSTEMS, system)))
         match settings.given(node.name).get("gateway.patient_systems"):
-            case [first, *others] if system not in others:
+            case [str(first), *others] if system not in others:
                 system = first
         made["hl7v2.listen"] = node.mllp
         made["time_zone"] = local_time_zone()
