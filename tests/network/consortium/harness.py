@@ -20,7 +20,8 @@ from ledger.actions import ACTION
 from ledger.ids import member_owned
 from ledger.schema.consortium import ProposalVote
 from ledger.schema.identity import PrincipalEnroll
-from node.operator.keys import ADMINISTRATOR_WALLET, find_passphrase
+from node.operator.directory import Directory
+from node.operator.keys import ADMINISTRATOR_WALLET
 from testnet import creation
 from testnet.plan import plan_members
 from tests.ledger.harness import ENCRYPTION, key
@@ -120,8 +121,11 @@ class Consortium:
 
     def administrator(self, name: str) -> Wallet:
         if name not in self._wallets:
-            keys = self.paths[name] / "keys"
-            self._wallets[name] = load_wallet(keys / ADMINISTRATOR_WALLET, find_passphrase(keys))
+            directory = Directory(self.paths[name])
+            passphrase = directory.passphrase(directory.load_config({}, {}).config)
+            self._wallets[name] = load_wallet(
+                directory.keys_path / ADMINISTRATOR_WALLET, passphrase
+            )
         return self._wallets[name]
 
     @asynccontextmanager

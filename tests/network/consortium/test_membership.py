@@ -19,7 +19,6 @@ from client.transport import RetryPolicy
 from testnet.ports import free_ports
 from tests.network.harness import Testnet, in_half_an_hour_ms, load, medlock, running
 from tests.network.tls import secure
-from tests.support.installation import init_options
 from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S, async_until
 from tests.support.zygote import Fork
@@ -141,7 +140,7 @@ async def test_a_member_creates_and_announces_a_node_that_then_follows_the_chain
     await network.commit(A)
     genesis = network.path / "genesis.json"
     listening = ("--api-listen", newcomer.api_at, "--p2p-listen", newcomer.p2p_at)
-    medlock("init", "--org", NEW, "--genesis", genesis, *init_options(newcomer.path), *listening)
+    medlock("init", "--org", NEW, "--genesis", genesis, "--dir", newcomer.path, *listening)
     newcomer.base = secure(newcomer.path)
     newcomer.start()
     await async_until(lambda: newcomer.has_reached(0, "observing"))
