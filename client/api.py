@@ -473,8 +473,9 @@ class Client:
         if block_ms > limit_ms and not self._has_warned:
             self._has_warned = True
             _LOG.warning(
-                "Block time is %d hours ahead of this machine's clock. If the clock is right, no "
-                "transaction, consent or emergency expires until then; see docs/clocks.md.",
+                "Block time is %d hours ahead of this machine's clock. Unless the clock is wrong "
+                "or this is a test network that was advanced, no transaction, consent or emergency "
+                "expires until then; see docs/clocks.md.",
                 round((block_ms - now_ms) / 3_600_000),
             )
         return max(now_ms, block_ms)

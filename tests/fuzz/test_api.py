@@ -70,7 +70,7 @@ ELSEWHERE: Final = {
     # These need an identity provider; see the gateway's OIDC tests.
     *("beginSignIn", "finishSignIn", "renewLease", "signOut"),
     # These need a listed app; see the gateway's tests of patients' apps.
-    *("authorizeApp", "getAppRequest", "approveApp"),
+    *("authorizeApp", "authorizeAppByForm", "getAppRequest", "approveApp"),
     # These need an administrator; see the gateway's key replacement tests.
     *("prepareServiceKeys", "prepareOrganizationKey"),
     # These need a second device; see the API's co-signing tests.
@@ -100,8 +100,8 @@ ELSEWHERE: Final = {
     "getDemo",
 }
 """Operations that succeed only within a multi-step flow, which other tests cover."""
-NOT_FUZZED: Final = ("streamEvents", "advanceClock")
-"""One never ends, and the other would part the node's clock from those of its peers."""
+NOT_FUZZED: Final = ("streamEvents", "advanceClock", "setFaults")
+"""The first never ends. The others would move the node's clock, or make it lose a response."""
 EXAMPLES: Final = 2
 """The number of requests per role and operation, outside a campaign."""
 
@@ -303,6 +303,7 @@ def test_every_operation_succeeds_for_some_role(target: Target) -> None:
             name: {"data": target.assertion(service), "type": "application/x-www-form-urlencoded"}
             for name in ("getToken", "getTokenOfMember")
         },
+        "setFaults": {"data": b'{"links":[],"lose_response":false}', "type": "application/json"},
         "cutLinks": {"data": b'{"cut":[]}', "type": "application/json"},
         "delayLinks": {"data": b'{"members":[],"latency_ms":0}', "type": "application/json"},
         **fhir_bodies(target),

@@ -68,7 +68,7 @@ _FOR_APPS: Final = {
     "scopes_supported": (*CONTEXT_SCOPES, "patient/*.read", "patient/*.rs"),
     "capabilities": (
         *("launch-standalone", "client-public", "context-standalone-patient"),
-        *("permission-patient", "permission-offline"),
+        *("permission-patient", "permission-offline", "authorize-post"),
     ),
 }
 """The fields that a node with a gateway adds to its SMART configuration."""

@@ -132,6 +132,8 @@ ALLOWED = {
     "reindexGateway": OPERATORS,
     "getMetrics": OPERATORS,
     "advanceClock": OPERATORS,
+    "getFaults": OPERATORS,
+    "setFaults": OPERATORS,
     "cutLinks": OPERATORS,
     "delayLinks": OPERATORS,
     "healLinks": OPERATORS,
