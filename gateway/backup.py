@@ -29,6 +29,7 @@ from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESP
 from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, open_vault_key
 from gateway.records.local_log import set_aside
 from gateway.repository.subscriptions.stored import NAMESPACE as FHIR_SUBSCRIPTIONS
+from gateway.signin.oidc import id_source
 from gateway.signin.staff_names import STAFF_NAMESPACE
 from node.api.auth.assertions import latest_expiry_s
 from node.operator.config import SETTINGS, NodeConfig
@@ -60,6 +61,7 @@ _PUBLIC_FILES: Final = (
     "members.json",
     "objects",
     STAFF_FILE,
+    id_source.FILE,
     APPS_FILE,
 )
 

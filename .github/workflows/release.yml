@@ -24,7 +24,7 @@ jobs:
           python-version-file: .python-version
       - run: rustup default 1.100
       - run: scripts/release
-      - run: podman build --tag medlock --file dist/Containerfile dist
+      - run: podman build --format docker --tag medlock --file dist/Containerfile dist
       - name: Start a node from the image
         run: |
           openssl rand -hex 32 | podman secret create medlock-passphrase -

@@ -33,7 +33,14 @@ from tests.support.installation import init_options, store_passphrase
 from tests.support.randomness import random_bytes
 
 NODE, NEW, FILE = Path("node"), Path("new"), Path("file")
-OWN_FILES = ("genesis.json", "staff.toml", "members.json", "clients/a.jwks.json", "tls/key.pem")
+OWN_FILES = (
+    "genesis.json",
+    "staff-ids.json",
+    "staff.toml",
+    "members.json",
+    "clients/a.jwks.json",
+    "tls/key.pem",
+)
 
 
 def secret(name: str, text: str) -> Path:
