@@ -472,13 +472,17 @@ class Client:
         block_ms = verify_time(proof, genesis_hash, self.load_checkpoint())
         if block_ms > limit_ms and not self._has_warned:
             self._has_warned = True
-            _LOG.warning(
-                "Block time is %d hours ahead of this machine's clock. Unless the clock is wrong "
-                "or this is a test network that was advanced, no transaction, consent or emergency "
-                "expires until then; see docs/clocks.md.",
-                round((block_ms - now_ms) / 3_600_000),
-            )
+            await self._warn_of_block_time(block_ms - now_ms)
         return max(now_ms, block_ms)
+
+    async def _warn_of_block_time(self, ahead_ms: int) -> None:
+        network = await self.get(endpoints.NETWORK)
+        if ahead_ms - network.advanced_ms > AHEAD_MS_MAX:
+            _LOG.warning(
+                "Block time is %d hours ahead of this machine's clock. If the clock is right, no "
+                "transaction, consent or emergency expires until then; see docs/clocks.md.",
+                round(ahead_ms / 3_600_000),
+            )
 
     async def lot(self, epc: str) -> LotHolders:
         """Returns the members that have goods of the lot or product `epc`, with their quantities.

@@ -26,7 +26,8 @@ def duration(text: str) -> timedelta:
     return timedelta(**{_UNITS[match[2]]: int(match[1])})
 
 
-@click.command(context_settings={"ignore_unknown_options": True})  # So that -1h is a duration.
+# A negative duration, such as -1h, must be refused and not taken for options.
+@click.command(context_settings={"ignore_unknown_options": True, "help_option_names": ["--help"]})
 @click.argument("duration", type=duration)
 @testnet_directory
 @json_option

@@ -154,10 +154,12 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
     goods: dict[str, Any] = {"epcClass": f"https://id.gs1.org/{before.id}"}
     if counted:
         goods |= {"quantity": counted / ONE} | ({"uom": unit} if unit else {})
+    # Block time can be ahead of this machine's clock, and a count must follow earlier events.
+    counted_at = dt.datetime.fromtimestamp(await session.signing_ms() / 1_000, dt.UTC)
     event = {
         "@context": ["https://ref.gs1.org/standards/epcis/2.0.0/epcis-context.jsonld"],
         "type": "ObjectEvent",
-        "eventTime": dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"),
+        "eventTime": counted_at.isoformat(timespec="milliseconds"),
         "eventTimeZoneOffset": "+00:00",
         "action": "OBSERVE" if counted else "DELETE",
         "bizStep": "stock_taking",

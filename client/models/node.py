@@ -22,7 +22,8 @@ from client.models.paging import HexBytes
 class NetworkInfo(Record, frozen=True):
     """The network and member that a node belongs to. `clock_ms` is the node's current time, which
     it uses to validate sign-in JWTs. `development` is true on test networks. `block_ms` is the
-    time of the next block, which is later than `clock_ms` while block time stands still."""
+    time of the next block, which is later than `clock_ms` while block time stands still, and by
+    `advanced_ms` on a test network whose clocks were moved forward."""
 
     chain_id: ChainId
     genesis_hash: Hash
@@ -32,6 +33,7 @@ class NetworkInfo(Record, frozen=True):
     clock_ms: Milliseconds
     development: bool
     block_ms: Milliseconds
+    advanced_ms: Milliseconds = 0
 
 
 class ChainTime(Record, frozen=True):

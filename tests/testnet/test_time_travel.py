@@ -1,6 +1,7 @@
 """A test network's clocks move forward together, and sign-in keeps the real time."""
 
 import json
+import re
 import subprocess
 import urllib.request
 from datetime import timedelta
@@ -12,6 +13,7 @@ from client.api import now_ms
 from medlock import AccessDenied, MedlockError, Provision, endpoints
 from node.operator.advanced_time import advanced_path
 from testnet import clocks
+from testnet.goods import events
 from testnet.state import load_testnet
 from tests.network.harness import ForkedNetwork
 
@@ -83,6 +85,23 @@ def test_the_time_survives_a_restart_and_a_long_pause(network):
     assert network.client(patient).grant_consent(B).id
 
 
+def test_a_count_is_dated_by_the_networks_time(network):
+    gtin = "09521141101018"
+    network.run("supply", "product", "register", gtin, user="manufacturer-administrator")
+    network.advance_time(timedelta(days=2))
+    earliest_ms = block_ms(network)
+    lot = f"01/{gtin}/10/L1"
+    made = events.making("manufacturer", lot, "5", "", "2090-01-01", earliest_ms)
+    file = network.path / "made.json"
+    file.write_text(json.dumps(events.document([made], earliest_ms)))
+    network.run("supply", "capture", file, user="manufacturer")
+    network.run("supply", "count", lot, 3, user="manufacturer")
+    trace = network.run("supply", "trace", lot, "--json", user="manufacturer")
+    times = re.findall(r'"event_time_ms": ?(\d+)', trace)
+    assert len(times) >= 2
+    assert min(map(int, times)) >= earliest_ms
+
+
 @pytest.mark.parametrize(
     ("duration", "cause"),
     [
@@ -107,7 +126,8 @@ def test_no_clock_moves_unless_all_can(network):
         return failure.value.stderr
 
     before_ms = advanced_ms(network)
-    assert "must be a positive duration" in refusal("-4d")
+    for duration in ("-4d", "-1h", "0s", "4"):
+        assert "must be a positive duration" in refusal(duration)
     network.partition([A, B])
     assert "cannot reach a quorum" in refusal("4h")
     network.heal()
@@ -116,8 +136,9 @@ def test_no_clock_moves_unless_all_can(network):
     assert advanced_ms(network) == before_ms
 
 
-def test_a_single_node_advances():
+def test_a_single_node_advances_without_a_warning(caplog):
     with ForkedNetwork(1) as network:
         network.advance_time(timedelta(days=400))
         assert block_ms(network) > now_ms() + 399 * DAY_MS
-        assert network.new_patient().id
+        assert network.client(network.new_patient()).grant_consent(A).id
+    assert "hours ahead" not in caplog.text

@@ -38,6 +38,7 @@ async def get_network(call: Call) -> NetworkInfo:
         int(api.clock() * 1_000),
         api.development,
         await read_state(call, call.next_block_ms),
+        0 if api.time_travel is None else api.time_travel.advanced_ms,
     )
 
 

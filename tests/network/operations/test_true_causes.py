@@ -8,6 +8,7 @@ import pytest
 
 from node.operator.directory import Directory
 from tests.network.harness import NODES, medlock, running
+from tests.support.installation import init_options
 from tests.support.settings import write
 
 pytestmark = [pytest.mark.network, pytest.mark.slow]
@@ -36,7 +37,7 @@ def test_an_address_without_https_is_corrected(address: str, scheme: str, cause:
 
 def test_a_shortened_setting_is_completed(tmp_path: Path) -> None:
     node = Directory(tmp_path / "node")
-    medlock("init", "--org", "a", "--role", "regulator", "--dir", node.path)
+    medlock("init", "--org", "a", "--role", "regulator", *init_options(node.path))
     write(node, "api", 'tls_cert = "x"')
     error = medlock("config", "validate", "--dir", node.path, exit_code=3).err
     assert "did you mean api.tls_certificate?" in error

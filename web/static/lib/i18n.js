@@ -92,6 +92,9 @@ export const time = (ms) => date(ms, { timeStyle: "short" });
 /** @param {number} ms */
 export const dateTime = (ms) => date(ms, { dateStyle: "long", timeStyle: "short" });
 
+/** The time that the network has skipped. Only a test network can do that. */
+export const skipped = { ms: 0 };
+
 /** Formats a relative time, such as "in 3 days" or "5 minutes ago". @param {number} ms */
 export function relative(ms) {
   /** @type {[Intl.RelativeTimeFormatUnit, number][]} */
@@ -100,7 +103,7 @@ export function relative(ms) {
     ["hour", 3_600_000],
     ["minute", 60_000],
   ];
-  const ahead = ms - Date.now();
+  const ahead = ms - Date.now() - skipped.ms;
   const [unit, size] = units.find(([, size]) => Math.abs(ahead) >= size) ?? ["second", 1000];
   return new Intl.RelativeTimeFormat(locale).format(Math.round(ahead / size), unit);
 }

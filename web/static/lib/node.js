@@ -11,6 +11,7 @@ import { Problem } from "./problems.js";
  * @property {string} token_endpoint
  * @property {number} clock_ms
  * @property {number} block_ms
+ * @property {number} [advanced_ms]
  * @property {boolean} development
  */
 
@@ -172,8 +173,9 @@ export async function knownNetwork() {
 export async function nodeCondition() {
   try {
     await request("/readyz");
-    const { block_ms, clock_ms } = JSON.parse(localStorage.getItem("network") ?? "{}");
-    return block_ms > clock_ms + 60_000 ? "chain.ahead" : null;
+    const network = JSON.parse(localStorage.getItem("network") ?? "{}");
+    const { block_ms, clock_ms, advanced_ms = 0 } = network;
+    return block_ms > clock_ms + advanced_ms + 60_000 ? "chain.ahead" : null;
   } catch (error) {
     const { code, document } = /** @type {Problem} */ (error);
     const codes = [

@@ -5,7 +5,7 @@ import { decrypt, encrypt, hmac, sha256, signEd25519 } from "./crypto.js";
 import { stored } from "./database.js";
 import { fetchNetwork, isUnreachable, request } from "./node.js";
 import { Problem, unreachable } from "./problems.js";
-import { loadPart } from "./i18n.js";
+import { loadPart, skipped } from "./i18n.js";
 import { isHashOf, owned } from "./ownership.js";
 /** @import {Action} from "./actions.js" */
 /** @import {Bytes} from "./bytes.js" */
@@ -105,7 +105,7 @@ export class Session {
 
   /** Returns the time of the next block. */
   nowMs() {
-    return Math.max(this.clockMs(), this.#blockMs);
+    return Math.max(this.clockMs() + skipped.ms, this.#blockMs);
   }
 
   /**
@@ -241,7 +241,8 @@ export class Session {
   }
 
   async #askToken() {
-    const { clock_ms, block_ms, token_endpoint } = await fetchNetwork();
+    const { clock_ms, block_ms, advanced_ms = 0, token_endpoint } = await fetchNetwork();
+    skipped.ms = advanced_ms;
     this.#blockMs = block_ms;
     this.#clockAheadMs = clock_ms - Date.now();
     const { principal, signingSeed } = this.wallet;

@@ -1,5 +1,6 @@
 /** Decides what is current. The gateway does the same, and `tests/vectors` checks both. */
 
+import { skipped } from "../lib/i18n.js";
 import { all, dayOf } from "./values.js";
 
 const ENDED = [
@@ -22,7 +23,7 @@ export const hasEndedStatus = (resource) =>
   ].some((code) => ENDED.includes(code));
 
 /** Returns whether an allergy, condition, medicine or device may still apply. */
-export function isCurrent(/** @type {any} */ resource, nowMs = Date.now()) {
+export function isCurrent(/** @type {any} */ resource, nowMs = Date.now() + skipped.ms) {
   /** @param {unknown} end */
   function isPast(end) {
     if (typeof end !== "string" || !dayOf(end)) return false;
