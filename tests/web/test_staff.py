@@ -55,6 +55,8 @@ def provider(consortium: Consortium, devices: Devices) -> Iterator[IdentityProvi
         restart(Directory(folder))
         yield provider
     (folder / "node.toml").write_text(before, "utf-8")
+    # The next test's provider has another address, which the node would refuse as a change.
+    (folder / "staff-ids.json").unlink(missing_ok=True)
     restart(Directory(folder))
 
 
