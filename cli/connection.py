@@ -15,7 +15,7 @@ import click
 from cli.arguments import Duration, check_file_owner, passphrase_option, path_option
 from cli.output import print_progress
 from client.api import Client, http_session
-from client.errors import ApiError, WalletError
+from client.errors import WalletError
 from client.transport import RetryPolicy, Transport
 from client.wallets.passphrase import forbid_core_dumps, read_passphrase
 from client.wallets.wallet import Wallet, load_wallet
@@ -84,17 +84,11 @@ class Address:
         `wallet` to sign in with, only public endpoints work."""
         identity = None if wallet is None else (wallet.principal, wallet.signing_key)
         retry = RetryPolicy(deadline_s=self.timeout_s)
-        try:
-            async with http_session() as session:
-                transport = Transport(
-                    self.base, session, identity, retry, tls=self.tls, public_url=self.public_url
-                )
-                yield Client(transport), transport
-        except ApiError as error:
-            if error.code != "api.url":
-                raise
-            why = "a node's address is a URL, and only a node on this machine may go without TLS"
-            raise InvalidArgument(error.cause, why=why, fix=error.fix, origin=error) from None
+        async with http_session() as session:
+            transport = Transport(
+                self.base, session, identity, retry, tls=self.tls, public_url=self.public_url
+            )
+            yield Client(transport), transport
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,7 +61,7 @@ _NOT_READ: Final = "the wallet needs a passphrase, and none could be read"
 _WHY: Final = {
     "api.tls": "the server could not prove that it is the node at that address",
     "api.proxy": "HTTPS_PROXY applies to this address",
-    "api.url": "a token must never be sent unencrypted to another machine",
+    "api.url": "a node's address is a URL, and only a node on this machine may go without TLS",
     "api.other_address": (
         "a sign-in is bound to one node's address so that it cannot be replayed at another"
     ),

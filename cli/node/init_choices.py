@@ -123,7 +123,7 @@ def _ask_for_passphrase() -> PassphraseOptions:
 
 def _ask(question: str) -> str:
     while True:
-        click.echo(f"{question}: ", nl=False, err=True)
+        print_progress(f"{question}:")
         line = sys.stdin.readline()
         if not line:
             raise click.Abort

@@ -337,6 +337,8 @@ def test_few_places_use_the_index_without_logging() -> None:
         "gateway.py": 2,
         "hl7v2/remapping.py": 1,  # Decides which records to skip when messages are mapped again.
         "http/fhir/binaries.py": 1,  # Checks the type after the read is logged.
+        # Tells an app only the ID of its own patient's Patient, which it may read.
+        "repository/app_patient.py": 1,
         "repository/context.py": 1,
         # Logs a Provenance, hides types in AuditEvents, and decides whether to log a search.
         "repository/ledger_resources.py": 7,
