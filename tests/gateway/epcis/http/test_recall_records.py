@@ -1257,6 +1257,7 @@ async def test_a_waiting_packing_finds_the_kits_in_hl7_messages(market: Market) 
     harness.a, harness.b = harness.b, harness.a  # `erase` acts for hospital A.
     await erase(harness, dunn)
     harness.a, harness.b = harness.b, harness.a
+    await harness.settled()  # Until the index has dropped the record, it counts as unread.
     assert await listed(market, recall) == (found, 0)
     await market.a.captured(commissioning())
     assert (await market.item(PACK))["containers"] == [kit]
