@@ -42,7 +42,7 @@ function Entries({ session, after }) {
   /** @param {any} entry */
   const row = ({ id, time_ms, sender, code }) => [
     html`<a href=${href("clinician/inbox", { entry: id })}>${dateTime(time_ms)}</a>`,
-    html`<code>${sender || "–"}</code>`,
+    sender || "–",
     reasonFor(code),
   ];
   const titles = ["received", "sender", "reason"].map((name) => t(`clinician.inbox.${name}`));
