@@ -4,11 +4,12 @@ import { patientOf, shortId } from "../lib/cases.js";
 import { Details, Field, Form, Page, Table, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, number, t } from "../lib/i18n.js";
 import { DAY_MS, ShowMore, extentOf } from "./parts.js";
+import { idInUse } from "./people.js";
 import { Transfers } from "./transfers.js";
 import { NIGHT, SERIES, countPatients, unusualFirst } from "./unusual.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
-/** @import {Access} from "./unusual.js" */
+/** @import {Access, Listed} from "./unusual.js" */
 
 /** @typedef {{from: string, until: string, actor?: string}} Filter Both dates are inclusive. */
 /** @typedef {Awaited<ReturnType<typeof loadAccesses>>} Found */
@@ -115,12 +116,29 @@ async function loadAccesses(session, { from, until, actor }, startMs) {
     query.set("after", page.next);
   } while (page.next && listed.length < LOADED_MAX);
   return {
-    accesses: unusualFirst(listed),
+    accesses: unusualFirst(listed, await idsInUse(session, listed)),
     changes,
     transfers,
     names: new Map(listed.map(({ name, logged }) => [logged.access.actor, name])),
     cutMs: page.next && listed.at(-1).logged.logged_ms,
   };
+}
+
+/**
+ * Returns the ID in use for each ID in `listed` that this organization has merged away, so that one
+ * person does not count as two. Asking the node about every patient could take thousands of requests.
+ * @param {Session} session @param {Listed[]} listed
+ */
+async function idsInUse(session, listed) {
+  const read = new Set(listed.map(({ logged }) => patientOf(logged.id)));
+  const changes = await session.list("/v1/gateway/identity-changes?limit=200");
+  const merges = changes.filter(({ change }) => change.kind === "merge");
+  const inMerges = new Set(merges.flatMap(({ change }) => change.patients));
+  /** @type {Map<string, string>} */
+  const inUse = new Map();
+  for (const patient of [...read].filter((id) => inMerges.has(id)))
+    inUse.set(patient, await idInUse(session, patient));
+  return inUse;
 }
 
 /** @param {Access[]} accesses */
@@ -154,14 +172,15 @@ const List = ({ accesses }) => html`
 
 /** @param {Access} each */
 function rowOf(each) {
-  const { id, access } = each.logged;
+  const { access } = each.logged;
   const entries = each.reads.map(({ logged }) => logged.access);
   const bases = new Set(entries.map(({ basis }) => t(`privacy.bases.${basis}`)));
   return [
     html`${readerOf(each)}
       <div class="muted">${date(each.atMs, { dateStyle: "medium", timeStyle: "short" })}</div>`,
-    html`${extentOf(...entries)}<${Details} summary=${t("cases.patient", { id: shortId(id) })}
-        ><code>${patientOf(id)}</code><//
+    html`${extentOf(...entries)}<${Details}
+        summary=${t("cases.patient", { id: shortId(each.patient) })}
+        ><code>${each.patient}</code><//
       >`,
     html`${t(`privacy.purposes.${access.purpose}`)}
       <div class="muted">${[...bases].join(" · ")}</div>`,

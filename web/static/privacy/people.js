@@ -26,7 +26,18 @@ export async function peopleWith(session, patients) {
   /** @type {Awaited<ReturnType<typeof lookUp>>} */
   const unnamed = { people: patients.map((id) => ({ id })), differs: [] };
   if (!mayLookUp(session)) return unnamed;
-  return lookUp(session, { patients }).catch(ifUnavailable(unnamed));
+  // Two IDs are compared as they were registered, but one stands for the whole person.
+  const wanted = patients.length === 1 ? [await idInUse(session, patients[0])] : patients;
+  return lookUp(session, { patients: wanted }).catch(ifUnavailable(unnamed));
+}
+
+/**
+ * Returns the ID that `patient` was merged into, or else `patient`.
+ * @param {Session} session @param {string} patient @returns {Promise<string>}
+ */
+export async function idInUse(session, patient) {
+  const { merged_into } = await session.get(`/v1/principals/${patient}`);
+  return merged_into ?? patient;
 }
 
 /**

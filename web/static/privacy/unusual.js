@@ -16,15 +16,16 @@ export const SERIES = { patients: 10, minutes: 10 };
 
 /**
  * Returns the looks with all their flags, sorted by the number of flags, then newest first.
- * @param {Listed[]} listed @returns {Access[]}
+ * @param {Listed[]} listed @param {Map<string, string>} inUse The ID in use for each merged one.
+ * @returns {Access[]}
  */
-export function unusualFirst(listed) {
+export function unusualFirst(listed, inUse = new Map()) {
   const looks = looksIn(listed.map((row) => ({ ...row.logged, row }))).map((look) =>
     look.map(({ row, access, logged_ms }) => ({
       ...row,
       flags: [...row.flags],
       atMs: access.deferred?.accessed_ms ?? logged_ms,
-      patient: patientOf(look[0].id),
+      patient: inUse.get(patientOf(look[0].id)) ?? patientOf(look[0].id),
     })),
   );
   const accesses = looks.flat().sort((a, b) => a.atMs - b.atMs);
