@@ -12,9 +12,10 @@ from tests.support.randomness import random_bytes
 from tests.web.checks import check, loaded
 from tests.web.harness import Consortium, Devices, wait
 from tests.web.patients import Patient, go, press, shows
-from tests.web.staff import case, open_emergency, propose_plan
+from tests.web.staff import case, decide, open_emergency, propose_plan
 
 BORN = "1980-02-03"
+ON_CARD = ("--category", "emergency-summary")
 NAME_PART = {"extension": [{"url": "urn:example:name-part", "valueString": "Putten"}]}
 
 
@@ -82,9 +83,11 @@ def merge(consortium: Consortium, staff: dict, old: Registered, kept: Registered
     do(consortium, kept.wallet, "identity", "complete", proposal["change"], "--yes")
 
 
-def joined(consortium: Consortium, staff: dict, card: Registered, family: str) -> Registered:
+def joined(
+    consortium: Consortium, staff: dict, card: Registered, family: str, *options: str
+) -> Registered:
     """Returns hospital B's own record of the person, joined to their `card`."""
-    own = register(consortium, "Jonas", family, "--no-demo-wallet", member="hospital-b")
+    own = register(consortium, "Jonas", family, "--no-demo-wallet", *options, member="hospital-b")
     do(consortium, card.wallet, "consent", "grant", "hospital-b")
     proposal = do(consortium, staff["clinician b"], "patient", "join", own.id, "--into", card.id)
     do(consortium, staff["auditor b"], "identity", "approve", proposal["change"])
@@ -125,18 +128,114 @@ def open_staff_pages(page: Page, patient: str, person: re.Pattern, *, is_merged:
     expect(page.get_by_role("heading", name="Connect their phone")).to_have_count(0)
 
 
+def open_patient_pages(
+    consortium: Consortium, devices: Devices, card: Registered, family: str
+) -> None:
+    name = f"Jonas {family}"
+    phone = devices.open(card.wallet, "patient/home")
+    for address in ("card", "home", "record"):
+        visit(phone, f"patient/{address}")
+        expect(phone.get_by_role("heading", name="Record of")).to_have_text(f"Record of {name}")
+    visit(phone, "patient/card")
+    shows(phone, card.id[:6].upper(), f"Record of {name}")
+    loaded(phone)
+    expect(phone.get_by_role("main")).not_to_contain_text(f"Jo {family}")
+    trusted = devices.open(appoint(consortium, card), "patient/home")
+    for address in ("card", "home", "record"):
+        visit(trusted, f"patient/{address}")
+        shows(trusted, card.id[:6].upper())
+    # Opening the name is a logged read, which the other pages do not make by themselves.
+    expect(trusted.get_by_role("heading", name="Record of")).to_have_text(f"Record of {name}")
+
+
+def show_all(page: Page) -> None:
+    """Expands every list, because other tests' cases may fill its first part."""
+    loaded(page)
+    more = page.get_by_role("button", name="Show more")
+    while more.count():
+        more.first.click()
+
+
+def open_to_do(page: Page, code: str, own: Registered, person: re.Pattern) -> None:
+    """Finds the patient by `code` for a legal hold, and lifts the hold again."""
+    visit(page, "privacy/todo")
+    page.reload()  # Starts with a closed form, whatever came before.
+    form = page.get_by_role("group").filter(has_text="Protect a record from erasure")
+    form.locator("summary").click()
+    form.get_by_label("Record number").fill(code)
+    press(form, "Find the patient")
+    expect(form.get_by_role("radio")).to_have_accessible_name(person)
+    form.get_by_label("Why must it be kept?").fill("A claim is open.")
+    press(form, "Place a legal hold")
+    shows(page, "The legal hold is active")
+    show_all(page)
+    hold = case(page, "Legal hold", own.id)
+    press(hold, "Lift the hold")
+    expect(hold.get_by_role("listitem")).to_have_text([person])
+    press(hold, "Yes, lift the hold")
+    expect(hold).to_have_count(0)
+
+
+def open_erasure_request(
+    consortium: Consortium, page: Page, card: Registered, own: Registered, person: re.Pattern
+) -> None:
+    erasure = do(consortium, card.wallet, "erasure", "request")["erasure"]
+    page.reload()
+    show_all(page)
+    request = case(page, "Request for erasure", own.id)
+    expect(request).to_be_visible()
+    # A request that cannot be decided yet shows the name only on demand.
+    for button in request.get_by_role("button", name="Show the name").all():
+        button.click()
+    expect(request.get_by_role("listitem")).to_have_text([person])
+    do(consortium, card.wallet, "erasure", "withdraw", erasure)
+    page.reload()
+    show_all(page)
+    expect(request).to_have_count(0)
+
+
+def open_logs(page: Page, actor: str, card: Registered, ids: list[str], family: str) -> None:
+    """Opens the officer's pages that show no names, because each name is a logged read."""
+    visit(page, f"privacy/accesses?actor={actor}")
+    show_all(page)
+    shown = page.get_by_role("table").first.locator("summary").all_inner_texts()
+    assert set(shown) == {f"Patient {card.id[:6].upper()}"}
+    totals = page.locator(".totals").first.locator("tbody tr > *")
+    expect(totals.nth(2), "the number of patients").to_have_text("1")
+    expect(page.get_by_role("main")).not_to_contain_text(family)
+    visit(page, "privacy/report")
+    for detail in (family, *(patient[:6] for patient in ids)):
+        expect(page.get_by_role("main")).not_to_contain_text(detail, ignore_case=True)
+
+
+def review_emergency(
+    consortium: Consortium, devices: Devices, reviewer: str, doctor: str, card: Registered
+) -> None:
+    """Decides the emergency access, which would otherwise stay on a shared To do page."""
+    (opened,) = do(consortium, card.wallet, "emergency", "list")["emergencies"]
+    do(consortium, doctor, "emergency", "close", opened["id"])
+    page = devices.open(reviewer, "privacy/todo", "hospital-a")
+    show_all(page)
+    review = case(page, "Emergency access", card.id)
+    expect(review).to_have_count(1)
+    decide(review, "Yes", "The patient was unconscious.")
+
+
 @pytest.mark.parametrize("history", ["plain", "merged", "joined", "partly erased"])
 def test_every_page_names_the_same_person(
     consortium: Consortium, devices: Devices, staff: dict, history: str
 ) -> None:
-    family, doctor = new_family(), staff["clinician a"]
-    card = own = register(consortium, "Jonas", family)
+    family = new_family()
+    letter = "b" if history == "joined" else "a"
+    # A new clinician's accesses are all about this person.
+    doctor = consortium.new_staff("clinician", f"hospital-{letter}")
+    card = own = register(consortium, "Jonas", family, *ON_CARD)
     ids = [card.id]
     if history == "merged":
-        old = register(consortium, "Jo", family, "--no-demo-wallet")
+        old = register(consortium, "Jo", family, "--no-demo-wallet", *ON_CARD)
         ids = [old.id, card.id]
     if history == "joined":
-        own, doctor = joined(consortium, staff, card, family), staff["clinician b"]
+        own = joined(consortium, staff, card, family, *ON_CARD)
         ids = [own.id, card.id]
     if history == "partly erased":
         about = {"subject": {"reference": f"Patient/{card.id}"}, "code": {"text": "Gout"}}
@@ -169,16 +268,18 @@ def test_every_page_names_the_same_person(
     expect(page.locator(".answer")).to_contain_text("male", ignore_case=True)
     expect(page.get_by_role("main")).not_to_contain_text(f"Jo {family}")
 
-    phone = devices.open(card.wallet, "patient/home")
-    for address in ("home", "record"):
-        visit(phone, f"patient/{address}")
-        expect(phone.get_by_role("heading", name="Record of")).to_have_text(f"Record of {name}")
-    trusted = devices.open(appoint(consortium, card), "patient/home")
-    for address in ("card", "home", "record"):
-        visit(trusted, f"patient/{address}")
-        shows(trusted, card.id[:6].upper())
-    # Opening the name is a logged read, which the other pages do not make by themselves.
-    expect(trusted.get_by_role("heading", name="Record of")).to_have_text(f"Record of {name}")
+    open_patient_pages(consortium, devices, card, family)
+
+    officer = devices.open(staff[f"auditor {letter}"], "privacy/report")
+    open_logs(officer, consortium.wallet(doctor).principal.hex(), card, ids, family)
+    for code in (ids[0], card.id[:6]):
+        open_to_do(officer, code, own, person)
+    open_erasure_request(consortium, officer, card, own, person)
+    # No hospital reviews its own emergency access.
+    reviewer = (
+        staff["auditor a"] if history == "joined" else consortium.new_staff("auditor", "regulator")
+    )
+    review_emergency(consortium, devices, reviewer, doctor, card)
 
 
 def test_the_card_of_a_merged_person_has_one_name(
