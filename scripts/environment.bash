@@ -175,6 +175,8 @@ install() {
     is_venv_usable || create_venv
     prepare_for_plyvel .venv/bin/python
     echo "Installing Medlock into .venv with $(.venv/bin/python -V). This is needed only once." >&2
+    # pip lists the web app's files, and fails if one of them disappears in the meantime.
+    rm -rf web/static/vendor
     # npm runs meanwhile. If it is missing or fails, the second step runs it again and shows why.
     { has npm && install_web_libraries ${1:+--dev}; } >/dev/null 2>&1 &
     # uv leaves pip out of .venv, so a guide's `pip install` would change the system's Python.
