@@ -3,12 +3,12 @@
 import asyncio
 import logging
 import os
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Hashable, Mapping
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import replace
 from datetime import tzinfo
 from functools import partial
-from typing import Final, ParamSpec, TypeVar
+from typing import Concatenate, Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import tzlocal
@@ -27,24 +27,25 @@ from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
 from gateway.records.sources import Remapped
 from gateway.repository.recalls.patients import recall_alerts, sales_gaps
 from gateway.signin.oidc.provider import OidcSettings
+from node.api.server.calls import Call
 from node.api.server.dispatch import API
 from node.api.server.listener import open_port
-from node.api.server.routing import Extension
+from node.api.server.routing import Extension, Respond
 from node.backend import Busy
 from node.clock import Clock
 from node.health.warnings import NodeWarning
+from node.lanes import Lanes, RequestLane
 from node.node_backend import NodeBackend
 from node.operator.config import NodeConfig, split_address
 from node.operator.descriptors import mllp_connections, raise_limit
 from node.operator.directory import Directory
 from node.operator.errors import InvalidSetting
+from node.operator.hl7_senders import Sender
 from node.operator.keys import read_secret
 from node.operator.proxy import outgoing_proxy
 from node.process.reload import tls_files
-from node.workers import ThreadWorkers, using
+from node.workers import using
 
-P = ParamSpec("P")
-T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.daemon")
 
 
@@ -57,29 +58,46 @@ class GatewayPlugin:
 
     def __init__(self, service: Gateway | None, threads: int) -> None:
         self.service = service
-        self._requests, self._background = ThreadWorkers(threads), ThreadWorkers(threads + 1)
+        self._requests, self._background = Lanes(threads), Lanes(threads + 1)
         self._has_started = False
         self._mllp: MllpServer | None = None
         self.extension: Extension | None = None
         if service is not None:
             own = extension_of(service)
-            routes = [replace(each, respond=self._serving(each.respond)) for each in own.routes]
-            self.extension = replace(own, routes=routes, reindex=self._serving(own.reindex))
+            routes = [replace(route, respond=self._for_http(route.respond)) for route in own.routes]
+            self.extension = replace(own, routes=routes, reindex=self._for_operator(own.reindex))
 
-    def _serving(self, work: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
-        """Wraps the request handler `work` so that it uses the thread pool for requests, and raises
-        `Busy` until the plugin has started.
+    def _serving(self, caller: Hashable) -> AbstractContextManager[None]:
+        """Gives one request of `caller` its threads. Raises `Busy` until the plugin has started.
 
         The plugin starts only once the member is admitted and the node has reached the checkpoint
         that its operator trusts. Until then, the staff and consents on its chain may be forged.
         """
+        if not self._has_started:
+            cause = "the gateway is waiting for this node's admission or checkpoint block"
+            raise Busy("gateway.behind", cause)
+        return using(RequestLane(self._requests, caller))
 
-        async def serve(*arguments: P.args, **options: P.kwargs) -> T:
-            if not self._has_started:
-                cause = "the gateway is waiting for this node's admission or checkpoint block"
-                raise Busy("gateway.behind", cause)
-            with using(self._requests):
-                return await work(*arguments, **options)
+    def _for_http(self, respond: Respond) -> Respond:
+        async def serve(call: Call) -> web.StreamResponse:
+            with self._serving(call.caller and call.caller.principal):
+                return await respond(call)
+
+        return serve
+
+    def _for_mllp[**P, T](
+        self, work: Callable[Concatenate[Sender, P], Awaitable[T]]
+    ) -> Callable[Concatenate[Sender, P], Awaitable[T]]:
+        async def serve(sender: Sender, /, *arguments: P.args, **options: P.kwargs) -> T:
+            with self._serving(sender.name):
+                return await work(sender, *arguments, **options)
+
+        return serve
+
+    def _for_operator[T](self, work: Callable[[], Awaitable[T]]) -> Callable[[], Awaitable[T]]:
+        async def serve() -> T:
+            with self._serving("operator"):
+                return await work()
 
         return serve
 
@@ -93,8 +111,8 @@ class GatewayPlugin:
         self._mllp = MllpServer(
             credentials=Credentials(senders, directory.path, tls),
             socket=open_port(*split_address(config.hl7v2_listen)),
-            accept=self._serving(gateway.intake.accept),
-            note_rejected=self._serving(gateway.intake.note_rejected),
+            accept=self._for_mllp(gateway.intake.accept),
+            note_rejected=self._for_mllp(gateway.intake.note_rejected),
             workers=self._requests,
             clock=gateway.chain.clock,
             connections_max=max(1, mllp_connections(raise_limit())),

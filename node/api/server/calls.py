@@ -49,6 +49,7 @@ from node.api.server.response_memory import RESPONSE, HeldResponse, ResponseMemo
 from node.backend import Backend
 from node.clock import MovableClock, next_block_ms
 from node.health.condition import Freshness
+from node.lanes import Lanes
 from p2p.network import Network as PeerNetwork
 from storage.protocols import StateSnapshot
 from supply_view.answers.progress import RecordSearch
@@ -189,6 +190,8 @@ class ApiState:
     """Compares recalls with medical records, for the member whose gateway this node runs."""
     check_writable: Callable[[int | None], None] = lambda _: None
     """Raises `Busy` if the disk has no space for an upload of this size, or (None) a record."""
+    lanes: Lanes | None = None
+    """The threads for requests. Without them, requests use those of the backend."""
     network: PeerNetwork | None = None
     """The node's sockets to its peers, into which the development routes inject faults."""
     registered: RegisteredKeys | None = None

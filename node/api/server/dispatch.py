@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, nullcontext
 from http import HTTPStatus
 from typing import Final, cast
 
@@ -29,6 +30,8 @@ from node.api.server.response_memory import RESPONSE, HeldResponse
 from node.api.server.routing import Route
 from node.backend import Recovering
 from node.health.condition import Freshness
+from node.lanes import RequestLane
+from node.workers import using
 from p2p.listener import abort
 
 API: Final = web.AppKey("api", ApiState)
@@ -62,6 +65,7 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
         with (
             api.requests.taken(client, requests_max),
             api.body_memory.request_of(client) as held,
+            _lane_of(api, client),
         ):
             request[HELD] = held
             arguments = parameters.read(
@@ -91,6 +95,12 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
             return response
 
     return respond
+
+
+def _lane_of(api: ApiState, client: Party) -> AbstractContextManager[None]:
+    if api.lanes is None:
+        return nullcontext()
+    return using(RequestLane(api.lanes, client))
 
 
 def _lose(route: Route, request: web.Request, response: web.StreamResponse) -> None:

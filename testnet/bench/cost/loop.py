@@ -52,6 +52,7 @@ class VirtualClock(selectors.DefaultSelector):
             time,
             sleep=self._sleep,
             monotonic=lambda: self.now_s,
+            thread_time=lambda: 0.0,
             time=lambda: EPOCH_S + self.now_s,
             time_ns=lambda: int((EPOCH_S + self.now_s) * 1e9),
         ):
