@@ -377,3 +377,14 @@ async def test_a_transaction_committed_during_its_verification_is_not_proposed_a
         assert executed is not None
         assert executed.prepared == []
         assert late.id not in node.parts.mempool
+
+
+async def test_a_sender_of_many_bytes_is_slowed_down_instead_of_refused(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as four:
+        running = four.nodes["hospital-a"]
+        budget = running.node.parts.mempool.budget
+        seals = [bytes([number]) * 2_000 for number in range(40)]
+        budget.total = 100_000  # A sender's share is a quarter, or about eight transactions.
+        sent = [await running.backend.submit(four.sealed(seal), [seal]) for seal in seals]
+        for transaction in sent:
+            assert await running.backend.committed(transaction, TIMEOUT_S) is not None
