@@ -87,7 +87,8 @@ def test_rejects_a_changed_header_or_truncated_file(tmp_path: Path) -> None:
     fill("sqlite", tmp_path)
     path = tmp_path / sqlite.DATABASE_FILE
     whole = path.read_bytes()
-    changed = [whole[:at] + bytes([whole[at] ^ 16]) + whole[at + 1 :] for at in range(15, 25)]
+    # The first 16 bytes are a salt, which a raw key does not use.
+    changed = [whole[:at] + bytes([whole[at] ^ 16]) + whole[at + 1 :] for at in range(16, 25)]
     for content in (*changed, whole[:100], whole[:PAGE_BYTES], whole[:-100]):
         path.write_bytes(content)
         with closing(new_database("sqlite", tmp_path)) as database, pytest.raises(DatabaseProblem):
@@ -107,6 +108,7 @@ def test_file_opens_only_with_its_own_key(tmp_path: Path) -> None:
 
     def tables(key: bytes) -> list[object]:
         with closing(apsw.Connection(str(tmp_path / sqlite.DATABASE_FILE))) as raw:
+            raw.pragma("cipher", "aegis")
             raw.pragma("key", "raw:" + Keys(key).derive(b"pages").hex())
             return list(raw.execute("SELECT name FROM sqlite_schema"))
 
@@ -305,3 +307,20 @@ def test_overlapping_readers_do_not_let_the_log_grow_without_bound(
             reading.close()
             reading.enter_context(database.reading()).all("SELECT * FROM medlock")
         assert (tmp_path / f"{sqlite.DATABASE_FILE}-wal").stat().st_size < 80 * PAGE_BYTES
+
+
+@pytest.mark.parametrize("existing", [None, "chacha20"])
+def test_a_file_keeps_its_cipher_and_a_new_one_gets_aegis(tmp_path: Path, existing) -> None:
+    def opened(cipher: str) -> apsw.Connection:
+        raw = apsw.Connection(str(tmp_path / sqlite.DATABASE_FILE))
+        raw.pragma("page_size", PAGE_BYTES)
+        raw.pragma("cipher", cipher)
+        raw.pragma("key", "raw:" + Keys(KEY).derive(b"pages").hex())
+        return raw
+
+    if existing:
+        with closing(opened(existing)) as raw:
+            raw.execute("CREATE TABLE earlier (value)")
+    fill("sqlite", tmp_path)
+    with closing(opened(existing or "aegis")) as raw:
+        assert raw.execute("SELECT count(*) FROM medlock").get
