@@ -386,26 +386,42 @@ class RecordIndex:
     ) -> None:
         """Deletes the index rows and demographics of `record`. If that is None, deletes what was
         erased in `category` or, if that is None too, all of `owner`, and the keys in the vault."""
+        # A long record is deleted in parts, so that other writes need not wait for all of it.
+        records = self._to_forget(owner, category, record)
+        while len(records) > BATCH_RECORDS_MAX:
+            self._remove(owner, records[-BATCH_RECORDS_MAX:])
+            del records[-BATCH_RECORDS_MAX:]
         with self._database.writing() as rows:
+            # Listed again under the lock, because a write from before the erasure may have ended.
+            self._remove(owner, self._to_forget(owner, category, record))
             if record is None and category is None:
                 self._index.remove_owner(rows, owner)
                 self.visibility.forget(rows, owner)
                 self.persons.forget(owner)
-            for each in [record] if record else self._erased_in(owner, category):
-                self._index.remove(rows, [each])
-                self.visibility.forget(rows, owner, each)
-                self.persons.forget(owner, each)
             with self._chain.snapshot() as state:
                 self._former.forget(rows, state, owner, record)
             if record is None:
                 self._vault.forget(owner, category)
         self.inventory.forget(owner)
 
-    def _erased_in(self, owner: bytes, category: bytes | None) -> list[bytes]:
+    def _to_forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> list[bytes]:
+        if record is not None:
+            return [record]
+        if category is not None:
+            return self._erased_in(owner, category)
+        with self._database.reading() as rows:
+            return self._index.of_owner(rows, owner)
+
+    def _remove(self, owner: bytes, records: Sequence[bytes]) -> None:
+        with self._database.writing() as rows:
+            self._index.remove(rows, records)
+            for record in records:
+                self.visibility.forget(rows, owner, record)
+                self.persons.forget(owner, record)
+
+    def _erased_in(self, owner: bytes, category: bytes) -> list[bytes]:
         """Returns the records whose indexed version a finished erasure of `category` covers. An
         unfinished one does not count, because it can still be refused."""
-        if category is None:
-            return []
         with self._chain.snapshot() as state:
             until_ms = category_scope(scope_of(state, owner), category).finished_ms
             indexed = self.known([record for record, _ in RECORD.scan(state, owner)])

@@ -29,7 +29,7 @@ CURSOR: Final = "records"
 CURSORS: Final = (CURSOR, FIRST_LIVE)
 SCHEMA: Final = Derived(
     "search",
-    12,  # Increment this whenever the rules that extract search values from resources change.
+    13,  # Increment this whenever the rules that extract search values from resources change.
     (
         # `has` is one digit per search parameter of the type. It is NULL if the record is not
         # searchable: deleted, amended since it was indexed, or not a FHIR resource.
@@ -122,6 +122,10 @@ LISTS: Final = ("terms", "refers", "names", "texts", "dates")
 DETAILS: Final = ("entries", "displays", "numbers")
 """The search index tables that are looked up only by a resource's row id."""
 
+_OWN_BITS: Final = (1 << 47) - 1
+"""The bits of a reference's hash that do not depend on the owner alone."""
+_LEDGER_ID: Final = re.compile(r"([0-9a-f]{32})(?:[0-9a-f]{32})?")
+"""Matches an owner's ID in hex, or that of one of their records."""
 TIME_SHIFT: Final = 20
 TIME_MS_MAX: Final = (1 << 43) - 2
 LAST_CHARACTER: Final = "\U0010ffff"
@@ -201,16 +205,16 @@ class Keys:
     def literal(self, resource_type: str, name: str) -> int:
         """Returns the index hash of the reference `resource_type/name`. The type is empty for a
         URI."""
-        return self._hash("literal", resource_type, name)
+        return self._near(name, self._hash("literal", resource_type, name))
 
     def target(self, fhir_id: str) -> int:
         """Returns the index hash for finding the resources that refer to the record `fhir_id`,
         regardless of which element has the reference."""
-        return self._hash("target", fhir_id)
+        return self._near(fhir_id, self._hash("target", fhir_id))
 
     def compartment(self, owner: bytes) -> int:
         """Returns the index hash that stands for any reference to the patient `owner`."""
-        return self._hash("compartment", owner)
+        return self._near(owner.hex(), self._hash("compartment", owner))
 
     def fhir_id(self, name: str) -> int:
         """Returns the index hash of a resource's FHIR id (`name`), if that is not its record id."""
@@ -219,7 +223,17 @@ class Keys:
     def chosen(self, resource_type: str, own_id: str, owner: bytes, author: bytes) -> int:
         """Returns the index hash of `own_id`, the client-assigned id that `author` gave to a
         resource of `owner`. `resource_type` is `""` if that id is a UUID."""
-        return self._hash("chosen", resource_type, own_id, owner, author)
+        return self._near(owner.hex(), self._hash("chosen", resource_type, own_id, owner, author))
+
+    def _near(self, name: str, key: int) -> int:
+        """Returns `key`, the hash of `name`, with leading bits that depend only on the owner whose
+        ID `name` starts with. One patient's write then changes a few pages, however large the index
+        is. Other names keep their whole hash, because millions of URLs can start alike."""
+        ledger_id = _LEDGER_ID.fullmatch(name)
+        if ledger_id is None:
+            return key
+        owner_bits = self._hash("near", ledger_id[1]) & ~_OWN_BITS
+        return owner_bits | key & _OWN_BITS
 
 
 class Origin(NamedTuple):

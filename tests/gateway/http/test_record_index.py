@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import AsyncIterator
+from itertools import pairwise
 from pathlib import Path
 from threading import Event
 from typing import Any
@@ -14,6 +15,7 @@ from client.wallets.wallet import recipient
 from gateway.core.contents import name_of
 from gateway.core.fair_executor import THREADS
 from gateway.database import DatabaseProblem, Rows, cursors
+from gateway.database.connection import Connection
 from gateway.index import record_index
 from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.index.search.matches import Matches
@@ -24,6 +26,7 @@ from ledger.ids import restricted_category
 from node.backend import Busy
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import Harness, hide, observation, patient, served
+from tests.gateway.http.helpers import erase
 
 
 @pytest.fixture
@@ -206,3 +209,27 @@ async def test_large_records_are_indexed_in_batches(
     await put_directly(harness, pseudonym, *[bytes(1_000)] * 5)
     await harness.settled()
     assert [len(each.args[0]) for each in add.call_args_list] == [2, 2, 1]
+
+
+@pytest.mark.parametrize("extent", ["patient", "category"])
+async def test_other_writes_need_not_wait_for_the_whole_of_a_long_erasure(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, extent: str
+) -> None:
+    pseudonym, _ = await harness.liz()
+    records = await put_directly(harness, pseudonym, *[b'{"resourceType":"Basic"}'] * 5)
+    await harness.settled()
+    gateway = harness.a.gateway
+    index, commit = gateway.record_index._index, gateway.database._commit
+    counts = [len(gateway.record_index)]
+
+    def counting(connection: Connection) -> None:
+        counts.append(index.count(connection))
+        commit(connection)
+
+    monkeypatch.setattr(record_index, "BATCH_RECORDS_MAX", 2)
+    monkeypatch.setattr(gateway.database, "_commit", counting)
+    category = gateway.record_index.known(records)[records[0]].category
+    await erase(harness, pseudonym, category=category if extent == "category" else None)
+    await harness.settled()
+    assert counts[0] - counts[-1] >= 5
+    assert max(before - after for before, after in pairwise(counts)) <= 2

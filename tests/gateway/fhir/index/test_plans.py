@@ -140,3 +140,27 @@ def test_later_pages_of_a_long_list_examine_only_what_was_stamped(
     for plan in plans:
         assert re.search("resource_stamp|stamped_group_stamp", plan), plan
         assert not re.search(r"Seq Scan|SCAN [rg]\b", plan), plan
+
+
+@pytest.mark.parametrize(("parameter", "first"), [("code", "r"), ("identifier", "t")])
+def test_a_patients_code_is_not_sought_among_all_patients(parameter: str, first: str) -> None:
+    with closing(new_database("sqlite")) as database:
+        index = filled(database, 2).index
+        with database.reading() as rows:
+            noted = Explaining(rows, "sqlite")
+            index.with_token(cast("Rows", noted), "Condition", parameter, "7-0", pseudonym(1))
+    (plan,) = noted.plans.values()
+    assert plan.startswith(f"SEARCH {first} "), plan
+
+
+def test_one_patients_references_are_stored_next_to_each_other(stored: Stored) -> None:
+    keys, owner = stored.index.keys, pseudonym(1)
+    records = [item.record.hex() for item in records_of(1)]
+    hashes = [keys.compartment(owner), keys.literal("Patient", owner.hex())]
+    for record in records:
+        hashes += [keys.literal("Observation", record), keys.target(record)]
+        hashes.append(keys.chosen("Observation", record, owner, owner))
+    assert len(set(hashes)) == len(hashes)
+    assert max(hashes) - min(hashes) < 1 << 47
+    urls = [keys.literal("", f"https://hospital.example.org/fhir/R4/{name}") for name in records]
+    assert max(urls) - min(urls) > 1 << 47
