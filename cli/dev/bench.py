@@ -9,10 +9,12 @@ from typing import Any
 
 import click
 
+from chain.errors import InvalidMessage
 from cli.importing.sending import KEY_BYTES, Sender
 from cli.importing.spool import Spool
 from cli.output import json_option, print_document, print_progress, table
 from client.transport import Transport
+from node.operator.errors import RequestRejected
 
 
 @click.command()
@@ -37,6 +39,12 @@ from client.transport import Transport
     "--resources-to",
     type=click.IntRange(1_000),
     help="Benchmark only the gateway's database, with this many FHIR resources.",
+)
+@click.option(
+    "--database",
+    metavar="URL",
+    help="With --resources-to, use this empty PostgreSQL database instead of SQLite. The tables "
+    "stay in it, so drop it afterward.",
 )
 @click.option(
     "--entries-to",
@@ -68,6 +76,9 @@ from client.transport import Transport
     type=click.IntRange(1_000, 100_000_000),
     help="Benchmark only a scan and a rebuild of the supply view, among this many packs.",
 )
+@click.option(
+    "--bulk", is_flag=True, help="Benchmark only bulk writes, and other requests during an import."
+)
 @click.option("--startup", is_flag=True, help="Benchmark only the startup of a test network.")
 @click.option("--truckload", is_flag=True, help="Benchmark only the capture of a large EPCIS file.")
 @click.option("--hl7v2", is_flag=True, help="Benchmark only HL7 v2 messages about a long chart.")
@@ -87,81 +98,34 @@ from client.transport import Transport
     "against the size of the chain.",
 )
 @json_option
-def bench(  # noqa: PLR0913 - one parameter per option
+def bench(
     *,
     scale: float,
     grow_to: int | None,
     items_to: int | None,
-    resources_to: int | None,
-    entries_to: int | None,
-    recall_among: int | None,
-    recall_records: int | None,
-    find_among: int | None,
-    expired_lots: int | None,
-    packs_among: int | None,
-    startup: bool,
-    truckload: bool,
-    hl7v2: bool,
-    notifications: bool,
-    browser: bool,
+    database: str | None,
     bundles: tuple[Path, ...],
     plots: Path | None,
+    **selectors: int | None,
 ) -> None:
-    from testnet.bench.finding import measure_finding  # noqa: PLC0415
-    from testnet.bench.main import (  # noqa: PLC0415
-        measure,
-        message_history,
-        network_startup,
-        notification_figures,
-        stock_reports,
-        truckload_figures,
-    )
-    from testnet.bench.packs import measure_packs  # noqa: PLC0415
-    from testnet.bench.plots import write_plots  # noqa: PLC0415 - help must be instant
-    from testnet.bench.recall import measure_recall  # noqa: PLC0415
-    from testnet.bench.recall_records import measure_recall_records  # noqa: PLC0415
-    from testnet.bench.record_view import record_view_figures  # noqa: PLC0415
-    from testnet.bench.resources import measure_resources  # noqa: PLC0415
-    from testnet.bench.state_tree import measure_state_tree  # noqa: PLC0415
+    from testnet.bench.gateway import read_bundle, sample_bundle  # noqa: PLC0415
+    from testnet.bench.main import measure  # noqa: PLC0415 - help must be instant
+    from testnet.bench.plots import write_plots  # noqa: PLC0415
+    from testnet.bench.selection import Inputs, measure_only  # noqa: PLC0415
 
-    report: dict[str, Any]
-    searches = {
-        measure_recall: recall_among,
-        measure_recall_records: recall_records,
-        measure_finding: find_among,
-    }
-    scaled = {
-        truckload_figures: truckload,
-        message_history: hl7v2,
-        notification_figures: notifications,
-        record_view_figures: browser,
-    }
-    unplotted = startup, *scaled.values(), *searches.values(), expired_lots, packs_among, entries_to
-    chosen = *unplotted, resources_to, grow_to or items_to or bundles
-    if sum(map(bool, chosen)) > 1 or (plots and any(unplotted)):
+    chosen = {option: size for option, size in selectors.items() if size}
+    needs_whole = grow_to or items_to or plots or (bundles and "bulk" not in chosen)
+    if len(chosen) > 1 or (chosen and needs_whole):
         raise click.UsageError("these options select different benchmarks, and cannot be combined")
-    if any(searches.values()):
-        search, count = next((search, count) for search, count in searches.items() if count)
-        report = {"figures": [figure.document() for figure in search(count, print_progress)]}
-    elif expired_lots is not None:
-        report = {"figures": [each.document() for each in stock_reports(expired_lots)]}
-    elif packs_among is not None:
-        figures = asyncio.run(measure_packs(packs_among, print_progress))
-        report = {"figures": [figure.document() for figure in figures]}
-    elif any(scaled.values()):
-        benchmark = next(benchmark for benchmark, is_chosen in scaled.items() if is_chosen)
-        figures = asyncio.run(benchmark(scale, print_progress))
-        report = {"figures": [each.document() for each in figures]}
-    elif startup:
-        report = {"figures": [network_startup(print_progress).document()]}
-    elif entries_to is not None:
-        report = measure_state_tree(entries_to)
-    elif resources_to is not None:
-        report = measure_resources(resources_to, print_progress)
+    if database is not None and "resources_to" not in chosen:
+        raise click.UsageError("--database requires --resources-to")
+    varied = [read_bundle(path) for path in bundles] or [sample_bundle()]
+    if chosen:
+        inputs = Inputs(scale, varied, database, import_folder, print_progress)
+        report = measure_only(*chosen.popitem(), inputs)
     else:
-        varied = [each.read_bytes() for each in bundles]
         report = asyncio.run(
-            measure(scale, grow_to, items_to, varied, _import_folder, print_progress)
+            measure(scale, grow_to, items_to, varied, import_folder, print_progress)
         )
     print_document(report, _as_text(report))
     if plots is not None:
@@ -186,8 +150,13 @@ def _as_text(report: dict[str, Any]) -> str:
     return text
 
 
-async def _import_folder(folder: Path, transport: Transport) -> int:
-    with closing(Spool("bench", lambda *_: None)) as spool:
+async def import_folder(folder: Path, transport: Transport) -> int:
+    """Imports the files in `folder` from this process, and returns the resources created."""
+
+    def fail(place: str, error: InvalidMessage) -> None:
+        raise RequestRejected(f"a benchmark resource was rejected: {place}: {error}")
+
+    with closing(Spool("bench", fail)) as spool:
         spool.load(folder, lambda: None)
         await Sender(spool, transport, os.urandom(KEY_BYTES), io.BytesIO(), lambda: None).run()
         return spool.counts["created"]

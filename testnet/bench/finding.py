@@ -18,8 +18,8 @@ from gateway.index.record_index import IndexItem
 from gateway.keys.vault import GATEWAY_FOLDER, open_vault_key
 from gateway.plugin import time_zone_of
 from ledger.ids import organization_owner
+from testnet.bench.figure import Figure, Progress
 from testnet.bench.hospital import CATEGORY, Hospital, records_of, written_ms
-from testnet.bench.main import Figure, Progress
 from testnet.local import LocalNetwork
 from testnet.patients import bundle, reference
 from testnet.state import Testnet, load_testnet

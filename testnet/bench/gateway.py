@@ -4,15 +4,14 @@ import asyncio
 import json
 import os
 import re
-import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from statistics import median
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from uuid import uuid4
 
 from client.api import Client
@@ -23,19 +22,18 @@ from client.transport import Request, Transport
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.ids import organization_owner
 from node.operator.config import NodeConfig
+from node.operator.errors import InvalidArgument
 from testnet.bench.load import CONTENT, VALID_MS, enroll_services
 from testnet.network import operating
 from testnet.patients import PEOPLE, records_of, reference
 from testnet.state import Testnet
 
-Importer: TypeAlias = Callable[[Path, Transport], Awaitable[int]]
-"""Imports a folder as `medlock fhir import` does, and returns the number of resources created."""
 BUNDLE_RESOURCES: Final = 70
 """The resources in each benchmark bundle: one patient and their observations."""
 CONCURRENT_BUNDLES: Final = 4
 WAIT_S: Final = 120.0
 BASE: Final = "/fhir/R4"
-_HEADERS: Final = {"Content-Type": "application/fhir+json"}
+HEADERS: Final = {"Content-Type": "application/fhir+json"}
 _UUID: Final = re.compile(rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
@@ -55,19 +53,6 @@ async def resources_per_s(testnet: Testnet, member: str, bundles: Sequence[bytes
             for _ in range(CONCURRENT_BUNDLES):
                 tasks.create_task(post())
         return resources / (time.perf_counter() - started)
-
-
-async def imported_per_s(testnet: Testnet, member: str, patients: int, importer: Importer) -> float:
-    """Imports NDJSON files with generated data for `patients` patients at `member`. Returns the
-    resources imported per second, including the time to read and sort the files."""
-    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:
-        _write_export(Path(folder), patients)
-        async with operating(testnet, member, WAIT_S) as transport:
-            started = time.perf_counter()
-            created = await importer(Path(folder), transport)
-            taken_s = time.perf_counter() - started
-    assert created == patients * BUNDLE_RESOURCES, "resources were rejected"
-    return patients * BUNDLE_RESOURCES / taken_s
 
 
 async def consented_read_ms(
@@ -95,7 +80,13 @@ async def consented_read_ms(
 
 async def post_bundle(transport: Transport, body: bytes) -> bytes:
     """Posts a FHIR transaction, and returns the response's body. Raises if it is rejected."""
-    return (await transport.call(Request("POST", BASE, {}, body, _HEADERS))).body
+    return (await transport.call(Request("POST", BASE, {}, body, HEADERS))).body
+
+
+async def create_all(transport: Transport, bundle: bytes) -> list[str]:
+    """Posts a FHIR transaction, and returns a reference to each resource that it has created."""
+    entries = json.loads(await post_bundle(transport, bundle))["entry"]
+    return [entry["response"]["location"].partition("/_history")[0] for entry in entries]
 
 
 async def permitted_read(testnet: Testnet, home: str, away: str) -> Request:
@@ -149,14 +140,7 @@ def _resources(number: int, subject: str) -> list[dict[str, Any]]:
         "gender": "other",
         "birthDate": "1970-01-01",
     }
-    return [patient, *(_observation(subject, each) for each in range(1, BUNDLE_RESOURCES))]
-
-
-def _write_export(folder: Path, patients: int) -> None:
-    for number in range(patients):
-        for index, each in enumerate(_resources(number, f"Patient/{number}-0")):
-            with (folder / f"{each['resourceType']}.ndjson").open("a") as file:
-                file.write(json.dumps(each | {"id": f"{number}-{index}"}) + "\n")
+    return [patient, *(observation(subject, each) for each in range(1, BUNDLE_RESOURCES))]
 
 
 def uniform_bundle(number: int) -> bytes:
@@ -171,6 +155,19 @@ def sample_bundle() -> bytes:
     resources = records_of(PEOPLE[0], datetime(2026, 1, 1, tzinfo=UTC))
     resources[0]["identifier"][0]["value"] = str(uuid4())
     return _transaction({reference(each)["reference"]: each for each in resources})
+
+
+def read_bundle(path: Path) -> bytes:
+    """Returns the FHIR bundle in a file. Raises `InvalidArgument` if it has no resources."""
+    bundle = path.read_bytes()
+    try:
+        types = {entry["resource"]["resourceType"] for entry in json.loads(bundle)["entry"]}
+    except ValueError, LookupError, TypeError:
+        types = set()
+    if not types:
+        fix = "pass one patient's transaction bundle from Synthea, in JSON"
+        raise InvalidArgument(f"{path} is not a FHIR bundle of resources", fix=fix)
+    return bundle
 
 
 def with_new_uuids(bundle: bytes) -> bytes:
@@ -193,7 +190,7 @@ def _transaction(resources: Mapping[str, dict[str, Any]]) -> bytes:
     return json.dumps({"resourceType": "Bundle", "type": "transaction", "entry": entries}).encode()
 
 
-def _observation(patient: str, number: int) -> dict[str, Any]:
+def observation(patient: str, number: int) -> dict[str, Any]:
     return {
         "resourceType": "Observation",
         "status": "final",

@@ -67,18 +67,23 @@ async def sending(testnet: Testnet, member: str) -> AsyncIterator[Callable[[str]
 
 def messages_of(number: int) -> list[str]:
     """Returns the admission and the laboratory result of patient `number`."""
-    header = "MSH|^~\\&|ADMISSIONS||MEDLOCK||20200101120000||{}|{}|P|2.5.1\r"
-    patient = f"PID|1||bench-{number}^^^^MR||Bench^Pat||19700101|F\r"
     visit = f"PV1|1|I{'|' * 17}visit-{number}\r"
-    order = f"OBR|1||order-{number}|24323-8^Metabolic panel^LN|||20200101110000{'|' * 18}F\r"
+    return [_opening("ADT^A01", f"A{number}", number) + visit, report_of(number, number)]
+
+
+def report_of(patient: int, order: int) -> str:
+    """Returns the laboratory result of the order with this number."""
+    request = f"OBR|1||order-{order}|24323-8^Metabolic panel^LN|||20200101110000{'|' * 18}F\r"
     results = "".join(
-        f"OBX|{each}|NM|2345-7^Glucose^LN|{each}|{90 + each}|mg/dL|||||F\r"
-        for each in range(1, RESULTS + 1)
+        f"OBX|{number}|NM|2345-7^Glucose^LN|{number}|{90 + number}|mg/dL|||||F\r"
+        for number in range(1, RESULTS + 1)
     )
-    return [
-        header.format("ADT^A01", f"A{number}") + patient + visit,
-        header.format("ORU^R01", f"R{number}") + patient + order + results,
-    ]
+    return _opening("ORU^R01", f"R{order}", patient) + request + results
+
+
+def _opening(event: str, control_id: str, patient: int) -> str:
+    header = f"MSH|^~\\&|ADMISSIONS||MEDLOCK||20200101120000||{event}|{control_id}|P|2.5.1\r"
+    return f"{header}PID|1||bench-{patient}^^^^MR||Bench^Pat||19700101|F\r"
 
 
 async def history_costs(path: Path, many: int, rounds: int) -> HistoryCosts:

@@ -1,10 +1,10 @@
-"""The record index of a synthetic hospital, in an encrypted SQLite database.
+"""The record index of a synthetic hospital, in a gateway's database.
 
 Indexing, searches and access decisions use the production code. Only the chain is replaced, by the
 few state entries that indexing and searches read.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import nullcontext
 from datetime import UTC, date, timedelta, tzinfo
 from hashlib import sha256
@@ -119,9 +119,15 @@ class Hospital:
     records, and half of the others."""
 
     def __init__(
-        self, folder: Path, member: str = OURS, secret: bytes = b"k" * 32, zone: tzinfo = UTC
+        self,
+        folder: Path,
+        member: str = OURS,
+        secret: bytes = b"k" * 32,
+        zone: tzinfo = UTC,
+        url: str | None = None,
     ) -> None:
-        """The arguments after `folder` open the index of a real node that is stopped."""
+        """`member`, `secret` and `zone` open the index of a real node that is stopped. With a
+        `url`, the index is in that PostgreSQL database."""
         key = EncryptionKey(ENCRYPTION_SUITE, b"e" * ENCRYPTION_KEY_BYTES)
         reader = PrincipalEntry(
             OURS, "service", (ValidKey(ED25519 + b"k" * 32, None),), key, gateway=True
@@ -137,14 +143,14 @@ class Hospital:
             next_block_ms=lambda: NOW_MS,
         )
         chain = cast("Chain", without_chain)
-        self._vault = Vault(open_database(folder, secret), chain.owner)
+        self._vault = Vault(open_database(folder, secret, url), chain.owner)
         self.record_index = RecordIndex(chain, self._vault, Keyring(chain, self._vault), zone)
 
     def state(self) -> DecodedState:
         return DecodedState(self._state)
 
     def admit(
-        self, numbers: range, chart_of: Callable[[int], list[IndexItem]] = records_of
+        self, numbers: Iterable[int], chart_of: Callable[[int], list[IndexItem]] = records_of
     ) -> None:
         """Generates and indexes the records of the synthetic patients with these `numbers`."""
         self._state = _State(self._staff)

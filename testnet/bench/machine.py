@@ -100,6 +100,14 @@ def peak_with_children_mb(pid: int) -> float:
     return total_mb
 
 
+def written_bytes() -> int:
+    """Returns the bytes that this thread has passed to `write` and its variants. Sockets use
+    `send`, which Linux does not count."""
+    lines = Path("/proc/thread-self/io").read_text().splitlines()
+    counters = dict(line.split(": ") for line in lines)
+    return int(counters["wchar"])
+
+
 def cpu_time_s(pid: int) -> float:
     user_ticks, system_ticks = _stat_fields(pid)[11:13]
     return (int(user_ticks) + int(system_ticks)) / os.sysconf("SC_CLK_TCK")

@@ -2,28 +2,34 @@
 
 import asyncio
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
-from dataclasses import asdict, dataclass, replace
+from dataclasses import replace
 from itertools import cycle, islice
 from multiprocessing import get_context
 from pathlib import Path
 from typing import Any, Final
 
 from chain.genesis import Parameters
+from testnet.bench.bulk import (
+    TRANSACTIONS_PER_KV,
+    fhir_write_figures,
+    one_node_figures,
+    small_and_large,
+    transaction_figures,
+    uses_native_library,
+)
 from testnet.bench.decision import CONSENTS_ALL, decision_ms
 from testnet.bench.export import exported_per_s
+from testnet.bench.figure import Figure, Progress, rate_figure, time_figure
 from testnet.bench.gateway import (
-    BUNDLE_RESOURCES,
-    Importer,
     consented_read_ms,
-    imported_per_s,
     resources_per_s,
-    sample_bundle,
-    uniform_bundle,
     with_new_uuids,
 )
 from testnet.bench.hl7v2 import FEW_MESSAGES, STAY_MESSAGES, history_costs, messages_per_s
+from testnet.bench.importing import Importer
+from testnet.bench.indexing import large_index_figures
 from testnet.bench.load import Author, enroll_services, open_author
 from testnet.bench.machine import VerificationMeter, cores, sync_ms
 from testnet.bench.measures import (
@@ -36,10 +42,10 @@ from testnet.bench.measures import (
     join_s,
     latency_ms,
     load,
-    status_of,
     throughput,
     under_load,
 )
+from testnet.bench.networks import AUTHOR, READER, VALIDATORS, new_network
 from testnet.bench.notification import notification_ms
 from testnet.bench.search import PAGE_EVENTS, audit_page_cpu_ms, search_cpu_ms
 from testnet.bench.startup import startup_ms
@@ -59,16 +65,9 @@ from testnet.bench.supply import (
     travel,
 )
 from testnet.bench.truckload import CASE_PACKS, CASES, capture_truckload
-from testnet.creation import Settings, make_testnet
-from testnet.network import await_agreement, await_ready, start, stop_all
+from testnet.network import await_agreement
 from testnet.state import Testnet
 
-VALIDATORS: Final = 4
-AUTHOR: Final = "hospital-a"
-TRANSACTIONS_PER_KV: Final = {True: 235.0, False: 175.0}
-"""The target number of transactions in the time of 1,000 signature verifications, with (True) and
-without (False) the native library. See docs/performance.md."""
-RECORDS_PER_KV: Final = 640.0
 LATENCY_V: Final = {50: 240.0, 99: 500.0}
 SENDERS: Final = 1_000
 LONG_CHAIN: Final = 40_000
@@ -78,11 +77,8 @@ FAILOVER_SLACK_S: Final = 0.5
 CATCH_UP_FACTOR: Final = 2.0
 MEMORY_MB: Final = 250.0
 GROWTH_FACTOR: Final = 1.3
-READER: Final = "hospital-b"
 DECISION_V: Final = 10.0
 READ_V: Final = {"first": 210.0, "repeated": 70.0}
-FHIR_RESOURCES_PER_KV: Final = 58.0
-IMPORTED_PER_KV: Final = 68.0
 MESSAGES_PER_KV: Final = 1.7
 ITEMS_PER_KV: Final = 800.0
 ITEMS_FROM: Final = 10_000
@@ -104,38 +100,6 @@ SEARCH_FACTOR: Final = 2.0
 NOTIFICATION_MS: Final = 1_000.0
 STARTUP_V: Final = 30_000.0
 
-Progress = Callable[[str], None]
-
-
-@dataclass(frozen=True, slots=True)
-class Figure:
-    """A measured value and its target, `aim`, which is None if there is no target. If the value is
-    relative to the machine's speed, `absolute` has the same measurement in ordinary units."""
-
-    name: str
-    value: float
-    unit: str
-    aim: float | None = None
-    at_most: bool = False
-    absolute: str = ""
-
-    def document(self) -> dict[str, Any]:
-        """Returns the measurement as JSON, with a `met` field that says if it met its target."""
-        met = None
-        if self.aim is not None:
-            met = self.value <= self.aim if self.at_most else self.value >= self.aim
-        return asdict(self) | {"met": met}
-
-
-def time_figure(name: str, ms: float, meter: VerificationMeter, aim: float | None) -> Figure:
-    """Returns a time in units of one signature verification."""
-    cost = meter.in_verifications(ms)
-    return Figure(name, cost, "v", aim, at_most=True, absolute=f"{ms:,.1f} ms")
-
-
-def _rate(name: str, per_s: float, meter: VerificationMeter, aim: float | None) -> Figure:
-    return Figure(name, meter.per_kv(per_s), "per kV", aim, absolute=f"{per_s:,.0f}/s")
-
 
 async def measure(
     scale: float,
@@ -150,24 +114,22 @@ async def measure(
     `scale` multiplies the load (at 1, a run takes a few minutes). If `grow_to` is given, the CPU
     time per transaction is measured again on a chain of that many transactions (building a chain of
     a million takes ten minutes). If `items_to` is given, supply chain events and traces are also
-    measured with that many items. Any FHIR `bundles` replace the sample bundle of varied resources.
+    measured with that many items. The FHIR `bundles` supply the varied resources.
     """
     curves: dict[str, list[tuple[float, float]]] = {}
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:
         figures = [Figure("one fdatasync", sync_ms(Path(directory_name)), "ms")]
         figures.append(await asyncio.to_thread(network_startup, progress))
-        testnet = make_testnet(Path(directory_name) / "testnet", Settings(VALIDATORS))
-        try:
-            started = start(testnet, [node.name for node in testnet.nodes])
-            await await_ready(testnet, started, lambda _: None)
-            is_native = bool((await status_of(testnet, AUTHOR)).get("native_library"))
+        async with new_network(VALIDATORS) as testnet:
+            is_native = await uses_native_library(testnet)
             aim, author = TRANSACTIONS_PER_KV[is_native], await open_author(testnet, AUTHOR)
             figures += await _latency(testnet, author, scale, progress)
-            figures += await _gateway(testnet, scale, importer, progress)
+            figures += await _reads(testnet, scale, progress)
+            figures += await fhir_write_figures(testnet, scale, importer, progress)
             figures += await _export(testnet, progress)
             figures += await _hl7v2(testnet, scale, progress)
             figures += await _throughput(testnet, author, scale, aim, progress)
-            figures += await _varied(testnet, bundles or [sample_bundle()], scale, progress)
+            figures += await _varied(testnet, bundles, scale, progress)
             figures += await _joining(testnet, progress)
             progress("measuring latency under increasing load")
             each = max(2, int(20 * scale))
@@ -178,8 +140,8 @@ async def measure(
             if grow_to is not None:
                 grown = await growth(testnet, author, grow_to, progress)
                 figures, curves["growth"] = figures + _growth(grown, grow_to), grown.curve
-        finally:
-            stop_all(testnet)
+        figures += await one_node_figures(scale, bundles, importer, progress)
+        figures += await asyncio.to_thread(large_index_figures, scale, progress)
         figures += await _storage(Path(directory_name) / "storage", scale, progress)
         figures += await asyncio.to_thread(stock_reports, int(FOREIGN_LOTS * scale))
         figures += await truckload_figures(scale, progress)
@@ -220,33 +182,17 @@ async def _latency(
     ]
 
 
-async def _gateway(
-    testnet: Testnet, scale: float, importer: Importer, progress: Progress
-) -> list[Figure]:
+async def _reads(testnet: Testnet, scale: float, progress: Progress) -> list[Figure]:
     progress("measuring access decisions and consented reads through the FHIR gateway")
     decided = await asyncio.to_thread(decision_ms)
     with VerificationMeter() as meter:
         reads = await consented_read_ms(testnet, AUTHOR, READER, max(10, int(60 * scale)))
-    progress("measuring bundle writes through the FHIR gateway")
-    bundles = [uniform_bundle(number) for number in range(1 + max(8, int(40 * scale)))]
-    with VerificationMeter() as writing:
-        written = await resources_per_s(testnet, AUTHOR, bundles)
-    progress("measuring an import of the same data")
-    with VerificationMeter() as importing:
-        imported = await imported_per_s(testnet, AUTHOR, max(8, int(40 * scale)), importer)
     return [
         time_figure(f"decision with {CONSENTS_ALL:,} consents", decided, meter, DECISION_V),
         *(
             time_figure(f"{name} consented FHIR read, p50", ms, meter, aim)
             for (name, aim), ms in zip(READ_V.items(), reads, strict=True)
         ),
-        _rate(
-            f"FHIR resources, {BUNDLE_RESOURCES} per bundle",
-            written,
-            writing,
-            FHIR_RESOURCES_PER_KV,
-        ),
-        _rate("FHIR resources imported", imported, importing, IMPORTED_PER_KV),
     ]
 
 
@@ -257,21 +203,21 @@ async def _varied(
     copies = [with_new_uuids(it) for it in islice(cycle(bundles), 1 + max(8, int(40 * scale)))]
     with VerificationMeter() as meter:
         per_s = await resources_per_s(testnet, AUTHOR, copies)
-    return [_rate("varied FHIR resources", per_s, meter, None)]
+    return [rate_figure("varied FHIR resources", per_s, meter, None)]
 
 
 async def _export(testnet: Testnet, progress: Progress) -> list[Figure]:
     progress("measuring a bulk export of those resources")
     with VerificationMeter() as meter:
         per_s = await exported_per_s(testnet, AUTHOR)
-    return [_rate("FHIR resources exported", per_s, meter, None)]
+    return [rate_figure("FHIR resources exported", per_s, meter, None)]
 
 
 async def _hl7v2(testnet: Testnet, scale: float, progress: Progress) -> list[Figure]:
     progress("measuring HL7 v2 messages over MLLP")
     with VerificationMeter() as meter:
         per_s = await messages_per_s(testnet, AUTHOR, max(5, int(100 * scale)))
-    return [_rate("HL7 v2 messages from one sender", per_s, meter, MESSAGES_PER_KV)]
+    return [rate_figure("HL7 v2 messages from one sender", per_s, meter, MESSAGES_PER_KV)]
 
 
 async def _supply(
@@ -283,7 +229,7 @@ async def _supply(
     count = max(10, int(60 * scale)) if items_to is None else ITEMS_FROM // EVENT_ITEMS
     made = await commission(goods, count)
     name = f"item updates, {EVENT_ITEMS:,} per event"
-    figures = [_rate(name, made.records_per_s, made.meter, ITEMS_PER_KV)]
+    figures = [rate_figure(name, made.records_per_s, made.meter, ITEMS_PER_KV)]
     items = count * EVENT_ITEMS
     if items_to is not None:
         figures += await _item_growth(goods, items, items_to, progress)
@@ -324,28 +270,21 @@ async def _item_growth(goods: Goods, present: int, target: int, progress: Progre
 async def _throughput(
     testnet: Testnet, author: Author, scale: float, aim: float, progress: Progress
 ) -> list[Figure]:
-    progress("measuring throughput with 1 action per transaction")
-    one = await throughput(testnet, author, int(10_000 * scale), 1)
-    progress(f"measuring throughput with {MANY_ACTIONS} actions per transaction")
-    fifty = await throughput(testnet, author, int(400 * scale), MANY_ACTIONS)
-    memory = max(one.resident_mb, fifty.resident_mb)
+    small, large = await small_and_large(testnet, author, scale, progress)
+    memory = max(small.resident_mb, large.resident_mb)
     progress(f"measuring throughput with {SENDERS:,} senders")
     senders = [replace(author, wallet=it) for it in await enroll_services(testnet, AUTHOR, SENDERS)]
     await await_agreement(testnet, 1, lambda _: None)
     signed = [each.transaction(1) for each in islice(cycle(senders), int(10_000 * scale))]
     many = await load(testnet, signed, 1)
     return [
-        _rate("transactions with 1 action", one.transactions_per_s, one.meter, aim),
-        Figure("their CPU time on all nodes", one.verifications, "v"),
-        _rate(f"the same from {SENDERS:,} senders", many.transactions_per_s, many.meter, None),
-        _rate(
-            f"records, {MANY_ACTIONS} per transaction",
-            fifty.records_per_s,
-            fifty.meter,
-            RECORDS_PER_KV,
+        *transaction_figures(small, large, aim),
+        Figure("their CPU time on all nodes", small.verifications, "v"),
+        rate_figure(
+            f"the same from {SENDERS:,} senders", many.transactions_per_s, many.meter, None
         ),
-        Figure("disk, 1 action", one.bytes_per_transaction, "B/transaction"),
-        Figure(f"disk, {MANY_ACTIONS} actions", fifty.bytes_per_transaction, "B/transaction"),
+        Figure("disk, 1 action", small.bytes_per_transaction, "B/transaction"),
+        Figure(f"disk, {MANY_ACTIONS} actions", large.bytes_per_transaction, "B/transaction"),
         Figure("memory of the largest node", memory, "MB", MEMORY_MB, at_most=True),
     ]
 
@@ -475,7 +414,7 @@ async def _long_chain(
     # Earlier measurements have already committed three quarters of these transactions.
     await throughput(testnet, author, size // 4, 1)
     late = await throughput(testnet, author, size // 4, 1)
-    return [_rate(f"transactions after {size:,}", late.transactions_per_s, late.meter, aim)]
+    return [rate_figure(f"transactions after {size:,}", late.transactions_per_s, late.meter, aim)]
 
 
 def _growth(grown: Growth, target: int) -> list[Figure]:

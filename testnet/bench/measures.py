@@ -75,7 +75,7 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
     batches = [bodies(share) for share in shares]
     before = await committed(testnet, names[0])
     disk = disk_bytes(testnet, names[0])
-    spent_s = _total_cpu_time_s(testnet)
+    spent_s = total_cpu_time_s(testnet)
     started = time.perf_counter()
     with VerificationMeter() as meter:
         await asyncio.gather(
@@ -84,13 +84,13 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
         await _until_committed(testnet, names[0], before + count)
     elapsed = time.perf_counter() - started
     await await_agreement(testnet, 1, lambda _: None, WAIT_S)
-    await _until_idle(testnet)
+    await until_idle(testnet)
     return Throughput(
         count / elapsed,
         count * records / elapsed,
         (disk_bytes(testnet, names[0]) - disk) / count,
         max(resident_mb(pid) for pid in node_pids(testnet)),
-        (_total_cpu_time_s(testnet) - spent_s) / count * 1e6,
+        (total_cpu_time_s(testnet) - spent_s) / count * 1e6,
         meter,
     )
 
@@ -264,7 +264,7 @@ async def join_s(testnet: Testnet, *, by_import: bool) -> float:
     await _until_height(testnet, joining.name, height)
     elapsed = time.perf_counter() - started
     await await_agreement(testnet, 1, lambda _: None, WAIT_S)
-    await _until_idle(testnet)
+    await until_idle(testnet)
     return elapsed
 
 
@@ -345,17 +345,17 @@ async def _first_height(testnet: Testnet, name: str) -> int:
             await asyncio.sleep(POLL_S)
 
 
-def _total_cpu_time_s(testnet: Testnet) -> float:
+def total_cpu_time_s(testnet: Testnet) -> float:
     return sum(cpu_time_s(pid) for pid in node_pids(testnet))
 
 
-async def _until_idle(testnet: Testnet) -> None:
+async def until_idle(testnet: Testnet) -> None:
     """Waits until the nodes are idle, so that leftover work does not skew the next measurement."""
     async with asyncio.timeout(WAIT_S):
-        before_s = _total_cpu_time_s(testnet)
+        before_s = total_cpu_time_s(testnet)
         while True:
             await asyncio.sleep(IDLE_S)
-            now_s = _total_cpu_time_s(testnet)
+            now_s = total_cpu_time_s(testnet)
             if now_s - before_s < IDLE_SHARE * IDLE_S:
                 return
             before_s = now_s

@@ -16,9 +16,10 @@ from client.api import Client, now_ms
 from client.builder import BuiltTransaction
 from node.operator.errors import RequestRejected
 from node.supply.folder import Folder
+from testnet.bench.figure import Figure, Progress, time_figure
 from testnet.bench.load import VALID_MS
 from testnet.bench.machine import VerificationMeter, peak_with_children_mb
-from testnet.bench.main import WITH_VIEW_MB, Figure, Progress, time_figure
+from testnet.bench.main import WITH_VIEW_MB
 from testnet.bench.measures import VIEW_POLL_S, VIEW_WAIT_S, WAIT_S, load, until_view_is_current
 from testnet.bench.supply import EVENT_ITEMS, EXPIRY, MANUFACTURER, Goods
 from testnet.bench.truckload import CASE_PACKS

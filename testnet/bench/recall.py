@@ -10,9 +10,9 @@ from uuid import uuid4
 
 from client.api import Client
 from client.supply.dispensing import tags_of
+from testnet.bench.figure import Figure
 from testnet.bench.load import VALID_MS
 from testnet.bench.machine import VerificationMeter, resident_mb
-from testnet.bench.main import Figure
 from testnet.bench.measures import WAIT_S, load
 from testnet.bench.supply import MANUFACTURER, Goods
 from testnet.creation import ADMINISTRATOR

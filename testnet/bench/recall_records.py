@@ -18,9 +18,9 @@ from gateway.repository.recalls.uses import find_uses
 from ledger.ids import organization_owner
 from supply_view.answers.recalls import Scope, reach_of
 from supply_view.view import View
+from testnet.bench.figure import Figure, Progress, time_figure
 from testnet.bench.hospital import CATEGORY, OURS, Hospital, pseudonym, written_ms
 from testnet.bench.machine import VerificationMeter, resident_mb
-from testnet.bench.main import Figure, Progress, time_figure
 from testnet.goods import names
 
 TARGET_V: Final = 100_000

@@ -13,7 +13,7 @@ from typing import Final
 lazy from playwright.async_api import Browser, async_playwright
 
 from node.operator.errors import InvalidArgument
-from testnet.bench.main import Figure, Progress
+from testnet.bench.figure import Figure, Progress
 from testnet.links import link
 from testnet.local import LocalNetwork
 from testnet.patients import bundle, drug_reaction, history_at

@@ -1,4 +1,4 @@
-"""Measures the startup time, memory and search speed of a gateway database with many resources."""
+"""Measures the writes, startup, memory and searches of a gateway database with many resources."""
 
 import os
 import tempfile
@@ -13,24 +13,24 @@ from typing import Any, Final, NamedTuple
 
 from gateway.database import TooCostly
 from gateway.fhir.search.query import decode_pairs, parse_query
+from testnet.bench.figure import Figure, Progress
 from testnet.bench.hospital import (
     LOINC,
     NOW_MS,
     NUMBERS,
-    PATIENT_RESOURCES,
     READER,
     Hospital,
     pseudonym,
     written_ms,
 )
+from testnet.bench.indexing import fill
 from testnet.bench.machine import resident_mb
-from testnet.bench.main import Figure, Progress
+from testnet.bench.stores import PostgresqlStore, SqliteStore, Store
 
 OPEN_MS: Final = 1_000.0
 MEMORY_MB: Final = 150.0
 QUICK_MS: Final = 50.0
 SLOW_MS: Final = 1_000.0
-BATCH_PATIENTS: Final = 60
 ROUNDS: Final = 3
 
 
@@ -40,52 +40,45 @@ class _Run(NamedTuple):
     searches: list[Figure]
 
 
-def measure_resources(count: int, progress: Progress) -> dict[str, Any]:
-    """Benchmarks a gateway database of at least `count` FHIR resources and returns the report."""
-    patients = -(-count // PATIENT_RESOURCES)
-    count = patients * PATIENT_RESOURCES
-    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:
-        folder = Path(directory_name)
-        empty = _in_new_process(folder, patients)
-        before_mb, started_s = resident_mb(os.getpid()), time.process_time()
-        writing_mb = _fill(folder, patients, progress) - before_mb
-        taken_us = (time.process_time() - started_s) * 1e6 / count
-        size = sum(each.stat().st_size for each in folder.iterdir())
-        progress("searching")
-        full = _in_new_process(folder, patients)
+def measure_resources(count: int, progress: Progress, url: str | None = None) -> dict[str, Any]:
+    """Benchmarks a gateway database of at least `count` FHIR resources and returns the report.
+    `url` selects an empty PostgreSQL database, which keeps the tables afterward."""
+    if url is not None:
+        server = PostgresqlStore(url)
+        server.require_empty()
+        return _measure(server, count, progress)
+    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:
+        return _measure(SqliteStore(Path(folder)), count, progress)
+
+
+def _measure(store: Store, count: int, progress: Progress) -> dict[str, Any]:
+    empty = _in_new_process(store, 0)
+    before_mb = resident_mb(os.getpid())
+    filled = fill(store, count, progress)
+    progress("searching")
+    full = _in_new_process(store, filled.patients)
+    writing_mb = filled.peak_mb - before_mb
     searching_mb = full.resident_mb - empty.resident_mb
     figures = [
-        Figure("CPU time to index a resource", taken_us, "µs"),
-        Figure("disk", size / count, "B/resource"),
+        *filled.early.figures("at the start"),
+        *filled.late.figures(f"at {count:,}"),
+        Figure("disk", store.size_bytes() / filled.resources, "B/resource"),
         Figure("open and run a first search", full.open_ms, "ms", OPEN_MS, at_most=True),
         Figure("extra memory while writing", writing_mb, "MB", MEMORY_MB, at_most=True),
         Figure("extra memory while searching", searching_mb, "MB", MEMORY_MB, at_most=True),
         *full.searches,
     ]
-    return {"resources": count, "figures": [each.document() for each in figures]}
+    return {"resources": filled.resources, "figures": [figure.document() for figure in figures]}
 
 
-def _fill(folder: Path, patients: int, progress: Progress) -> float:
-    """Indexes the records of `patients` synthetic patients in a database in `folder`. Returns this
-    process's peak resident memory, in MB."""
-    most_mb = 0.0
-    with closing(Hospital(folder)) as hospital:
-        for batch, start in enumerate(range(0, patients, BATCH_PATIENTS)):
-            if batch % 25 == 0:
-                progress(f"indexing: {start * PATIENT_RESOURCES:,} resources so far")
-            hospital.admit(range(start, min(start + BATCH_PATIENTS, patients)))
-            most_mb = max(most_mb, resident_mb(os.getpid()))
-    return most_mb
-
-
-def _in_new_process(folder: Path, patients: int) -> _Run:
+def _in_new_process(store: Store, patients: int) -> _Run:
     with ProcessPoolExecutor(1, get_context("spawn")) as pool:
-        return pool.submit(_run, folder, patients).result()
+        return pool.submit(_run, store, patients).result()
 
 
-def _run(folder: Path, patients: int) -> _Run:
+def _run(store: Store, patients: int) -> _Run:
     started_s = time.perf_counter()
-    with closing(Hospital(folder)) as hospital:
+    with closing(store.open()) as hospital:
         _search(hospital, "Patient?_total=none")
         open_ms = (time.perf_counter() - started_s) * 1_000
         figures, most_mb = [], 0.0
@@ -98,7 +91,7 @@ def _run(folder: Path, patients: int) -> _Run:
 
 
 def _searches(patients: int) -> Iterator[tuple[str, str, float]]:
-    """Yields the name, URL and target CPU time in milliseconds of each FHIR search to measure."""
+    """Yields the name, URL and target time in milliseconds of each FHIR search to measure."""
     code = f"code={LOINC}|7-0"
     lately = datetime.fromtimestamp(written_ms(patients * 99 // 100) / 1_000, UTC)
     for name, url in {
@@ -126,13 +119,14 @@ def _searches(patients: int) -> Iterator[tuple[str, str, float]]:
 
 
 def _search(hospital: Hospital, url: str) -> tuple[float, str]:
-    """Runs a search and returns its CPU time in milliseconds and its result count as text."""
+    """Runs a search and returns its time in milliseconds and its result count as text. CPU time
+    would leave out the work of a PostgreSQL server."""
     resource_type, _, text = url.partition("?")
-    started_s = time.process_time()
+    started_s = time.perf_counter()
     try:
         with hospital.record_index.view(READER) as view:
             page = view.find(parse_query(resource_type, decode_pairs(text), NOW_MS))
         found = f"{page.at_least:,}{'+' if page.total is None else ''}"
     except TooCostly:
         found = "too-costly"
-    return (time.process_time() - started_s) * 1_000, found
+    return (time.perf_counter() - started_s) * 1_000, found

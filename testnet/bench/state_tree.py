@@ -22,8 +22,8 @@ from storage.leveldb import LevelKeyValues
 from storage.segments import Segments
 from storage.state import SAVED_TREE, SavedTree, StateTree
 from storage.trie import Branch, Trie, Writer
+from testnet.bench.figure import Figure
 from testnet.bench.machine import VerificationMeter
-from testnet.bench.main import Figure
 
 BLOCK_CHANGES: Final = 1_024
 CHANGE_V: Final = 3.0

@@ -1,4 +1,5 @@
-"""Counts the work of each common operation, and prints one line of JSON for each."""
+"""Counts the work of each common operation, and prints one line of JSON for each. With --check or
+--update, prints a table of the counts beside those of the last release instead."""
 
 import json
 import mimetypes
@@ -12,12 +13,14 @@ from multiprocessing import get_context
 from pathlib import Path
 from random import Random
 
-from testnet.bench.cost import budgets
+from testnet.bench.cost import budgets, release
 from testnet.bench.cost.counts import Cost
 from testnet.bench.cost.loop import VirtualClock
 
 # ruff: noqa: T201 - this module is a command
 _COMPILE = SourceFileLoader.source_to_code.__code__
+_PREFIX = budgets.__name__.partition("testnet")[0]
+"""What precedes the names of modules in an installed package."""
 
 
 def main() -> None:
@@ -27,8 +30,11 @@ def main() -> None:
         os.execve(sys.executable, sys.orig_argv, {**os.environ, "PYTHONHASHSEED": "0"})  # noqa: S606
     bundle = options.bundle and options.bundle.read_bytes()
     costs = _count(bundle, native=not (options.check or options.update))
-    for name, cost in costs.items():
-        print(json.dumps({"operation": name, **cost.counts}))
+    if folder := options.check or options.update:
+        print("\n".join(release.comparison(folder, costs)))
+    else:
+        for name, cost in costs.items():
+            print(json.dumps({"operation": name, **cost.counts}))
     if options.calls:
         options.calls.write_text(json.dumps({name: it.by_function for name, it in costs.items()}))
     if options.update:
@@ -83,14 +89,15 @@ def _count(bundle: bytes | None, *, native: bool) -> dict[str, Cost]:
         # An earlier import would load the node's modules before they are counted.
         from testnet.bench.cost.operations import count_operations  # noqa: PLC0415
 
-        return count_operations(clock, imports, bundle, native=native)
+        # The importer is part of the command line, which is a layer above this package.
+        importer = import_module(_PREFIX + "cli.dev.bench").import_folder
+        return count_operations(clock, imports, importer, bundle, native=native)
 
 
 def _import_node() -> None:
-    """Imports what `medlock run` does. In an installed package, the names have a prefix."""
-    prefix = budgets.__name__.partition("testnet")[0]
+    """Imports what `medlock run` does."""
     for name in ("cli.node.process", "gateway.plugin", "node.daemon"):
-        import_module(prefix + name)
+        import_module(_PREFIX + name)
 
 
 if __name__ == "__main__":

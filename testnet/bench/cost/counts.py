@@ -28,7 +28,7 @@ _ROOT: Final = Path(__file__).parents[3]
 class Cost(NamedTuple):
     """The work that all nodes and the client do for one operation, on average.
 
-    `counts` has `calls`, each key of `COUNTED`, `rows` and `slept_ms` (docs/performance.md).
+    `counts` has `calls`, each key of `COUNTED`, `rows`, `bytes` and `slept_ms`.
     `by_function` has the calls that each of Medlock's functions and each library makes.
     """
 
@@ -40,9 +40,9 @@ def note_leveldb_sync() -> None:
     """Stands in a profile for a sync inside LevelDB, which the profiler cannot see."""
 
 
-def cost_of(profile: Profile, operations: int, rows: int, slept_s: float) -> Cost:
+def cost_of(profile: Profile, operations: int, rows: int, written: int, slept_s: float) -> Cost:
     """Returns the average cost of the `operations` that `profile` has recorded. Together, they have
-    changed `rows` SQL rows and waited `slept_s` for timers."""
+    changed `rows` SQL rows, written `written` bytes to files and waited `slept_s` for timers."""
     received, made = Counter[str](), Counter[str]()
     for entry in profile.getstats():
         code = entry.code
@@ -52,6 +52,7 @@ def cost_of(profile: Profile, operations: int, rows: int, slept_s: float) -> Cos
         "calls": received.total(),
         **{kind: sum(received[each] for each in names) for kind, names in COUNTED.items()},
         "rows": rows,
+        "bytes": written,
         "slept_ms": slept_s * 1_000,
     }
     return Cost(

@@ -28,8 +28,10 @@ from testnet import creation
 from testnet.bench import gateway, hl7v2, load
 from testnet.bench.cost.counts import Cost, cost_of, note_leveldb_sync
 from testnet.bench.cost.loop import OneThreadLoop, VirtualClock
-from testnet.bench.main import AUTHOR, READER, VALIDATORS
-from testnet.bench.measures import WAIT_S, any_backup
+from testnet.bench.importing import Importer, exported
+from testnet.bench.machine import written_bytes
+from testnet.bench.measures import MANY_ACTIONS, WAIT_S, any_backup
+from testnet.bench.networks import AUTHOR, READER, VALIDATORS
 from testnet.bench.supply import MANUFACTURER, Goods
 from testnet.creation import Settings, make_testnet
 from testnet.goods import events
@@ -41,10 +43,11 @@ WARM_UPS: Final = 2
 """How many inputs of each operation only fill the nodes' caches, and are not counted."""
 BATCH_TRANSACTIONS: Final = 250
 CAPTURED_PACKS: Final = 20
+IMPORTED_PATIENTS: Final = 6
 
 
 def count_operations(
-    clock: VirtualClock, imports: Profile, bundle: bytes | None, *, native: bool
+    clock: VirtualClock, imports: Profile, importer: Importer, bundle: bytes | None, *, native: bool
 ) -> dict[str, Cost]:
     """Returns the cost of each operation, by name. The `clock` must be installed.
 
@@ -71,13 +74,19 @@ def count_operations(
         settings = Settings(VALIDATORS, seed=1, overrides={"": {"time_zone": "UTC"}})
         run = _Run(make_testnet(folder / "testnet", settings), clock)
         with asyncio.Runner(loop_factory=partial(OneThreadLoop, clock)) as runner:
-            runner.run(run.count_all(imports, bundle or gateway.sample_bundle()))
+            runner.run(run.count_all(imports, importer, bundle or gateway.sample_bundle()))
     return run.costs
 
 
 def changed_rows() -> int:
     """Returns the rows that all open SQLite connections have inserted, updated or deleted."""
     return sum(each.total_changes() for each in apsw.connections())
+
+
+async def _commit(transport: Transport, built: BuiltTransaction) -> None:
+    result = (await Client(transport).submit(built.raw, built.attachments)).result
+    assert result is not None, "a transaction was not committed"
+    assert result.ok, f"a transaction was rejected: {result.code}"
 
 
 class _Run:
@@ -87,11 +96,13 @@ class _Run:
         self._clock = clock
         self._cleanup = AsyncExitStack()
 
-    async def count_all(self, imports: Profile, bundle: bytes) -> None:
+    async def count_all(self, imports: Profile, importer: Importer, bundle: bytes) -> None:
         async with asyncio.TaskGroup() as tasks, self._cleanup:
             first, *others = self._testnet.nodes
+            before_bytes = written_bytes()
             await self._start(tasks, first.name, imports)
-            self.costs["node start"] = cost_of(imports, 1, changed_rows(), 0)
+            written = written_bytes() - before_bytes
+            self.costs["node start"] = cost_of(imports, 1, changed_rows(), written, 0)
             for each in others:
                 await self._start(tasks, each.name, Profile())
             await asyncio.sleep(5)  # The nodes connect, and their gateways start.
@@ -101,6 +112,8 @@ class _Run:
             await self._reads()
             await self._varied_records(home, bundle)
             await self._captures()
+            await self._large_transactions()
+            await self._import(home, importer)
 
     async def _start(self, tasks: asyncio.TaskGroup, name: str, profile: Profile) -> None:
         directory = self._testnet.directory(name)
@@ -124,23 +137,21 @@ class _Run:
                 await step(each)
         # Start on a full second, so that the same periodic work is counted in every run.
         await asyncio.sleep(2 - clock.now_s % 1)
-        before_s, rows = clock.slept_s, changed_rows()
+        before_s, before_rows, before_bytes = clock.slept_s, changed_rows(), written_bytes()
         with Profile() as profile:
             with clock.expecting_traffic():
                 for each in counted:
                     await step(each)
             slept_s = clock.slept_s - before_s
             await asyncio.sleep(1)  # Work that was left to the background counts too.
-        self.costs[name] = cost_of(profile, size * len(counted), changed_rows() - rows, slept_s)
+        rows, written = changed_rows() - before_rows, written_bytes() - before_bytes
+        self.costs[name] = cost_of(profile, size * len(counted), rows, written, slept_s)
 
     async def _transactions(self) -> None:
         author = await load.open_author(self._testnet, AUTHOR)
         backup = await self._connect(await any_backup(self._testnet))
 
-        async def commit(built: BuiltTransaction) -> None:
-            result = (await Client(backup).submit(built.raw, built.attachments)).result
-            assert result is not None, "a transaction was not committed"
-            assert result.ok, f"a transaction was rejected: {result.code}"
+        commit = partial(_commit, backup)
 
         async def commit_all(batch: Sequence[BuiltTransaction]) -> None:
             await load.post_batches(backup, load.bodies(batch))
@@ -177,8 +188,7 @@ class _Run:
             found = await home.call(Request("GET", f"{gateway.BASE}/Observation", query))
             assert b'"total":12,' in found.body, "the search must find the laboratory results"
 
-        created = json.loads(await post(gateway.sample_bundle()))["entry"][0]["response"]
-        patient = created["location"].partition("/_history")[0]
+        patient, *_ = await gateway.create_all(home, gateway.sample_bundle())
         await self._count("search by patient", search, [patient] * (WARM_UPS + 10))
 
     async def _captures(self) -> None:
@@ -190,3 +200,18 @@ class _Run:
             headers = {"Content-Type": "application/json"}
             requests.append(Request("POST", "/epcis/events", {}, body, headers))
         await self._count("EPCIS capture", transport.call, requests)
+
+    async def _large_transactions(self) -> None:
+        author = await load.open_author(self._testnet, READER)
+        backup = await self._connect(await any_backup(self._testnet))
+        signed = author.transactions(WARM_UPS + 3, MANY_ACTIONS)
+        await self._count("large transaction", partial(_commit, backup), signed)
+
+    async def _import(self, home: Transport, importer: Importer) -> None:
+        with ExitStack() as stack:
+            folders = []
+            for patients in [1] * WARM_UPS + [IMPORTED_PATIENTS]:
+                bundles = map(gateway.uniform_bundle, range(patients))
+                folders.append(stack.enter_context(exported(bundles)))
+            size = IMPORTED_PATIENTS * gateway.BUNDLE_RESOURCES
+            await self._count("imported resource", lambda path: importer(path, home), folders, size)
