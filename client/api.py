@@ -199,11 +199,14 @@ class Client:
         """Sends a GET request to any path and returns the JSON object of the response."""
         return _json_object(await self._get(path, query))
 
-    async def post_json(self, path: str, body: Any = None) -> dict[str, Any]:
+    async def post_json(
+        self, path: str, body: Any = None, query: Mapping[str, str] | None = None
+    ) -> dict[str, Any]:
         """Sends a POST request with an optional JSON body and returns the response's object."""
         raw = None if body is None else msgspec.json.encode(body)
         headers = {} if raw is None else {"Content-Type": "application/json"}
-        return _json_object(await self._transport.call(Request("POST", path, {}, raw, headers)))
+        request = Request("POST", path, query or {}, raw, headers)
+        return _json_object(await self._transport.call(request))
 
     async def submit(
         self, raw: bytes, attachments: Sequence[bytes] = (), wait: Wait = "committed"

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import os
-from collections.abc import Awaitable, Callable, Hashable, Mapping
+from collections.abc import Awaitable, Callable, Hashable
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import replace
 from datetime import tzinfo
@@ -94,10 +94,10 @@ class GatewayPlugin:
 
         return serve
 
-    def _for_operator[T](self, work: Callable[[], Awaitable[T]]) -> Callable[[], Awaitable[T]]:
-        async def serve() -> T:
+    def _for_operator[**P, T](self, work: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
+        async def serve(*arguments: P.args, **options: P.kwargs) -> T:
             with self._serving("operator"):
-                return await work()
+                return await work(*arguments, **options)
 
         return serve
 
@@ -172,11 +172,7 @@ def extension_of(gateway: Gateway) -> Extension:
         app[API].grace_ms = gateway.supply.grace_ms
         app[API].is_capturing = gateway.supply.is_capturing
 
-    async def reindex() -> Mapping[str, int]:
-        records = await gateway.record_index.rebuild()
-        return {"records": records, "events": await gateway.supply.indexer.rebuild()}
-
-    return Extension(GATEWAY_ROUTES, ERROR_FORMATS, attach, reindex)
+    return Extension(GATEWAY_ROUTES, ERROR_FORMATS, attach, gateway.rebuild.reindex)
 
 
 def open_plugin(

@@ -1,17 +1,20 @@
 """`medlock gateway`: maintains a node's gateway."""
 
+import asyncio
 import os
 from contextlib import closing
 from pathlib import Path
-from typing import get_args
+from typing import Any, Final, get_args
 
 import click
 
 from cli.arguments import node_directory, require
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.keys.key_replacement import required_gateway_service
-from cli.output import json_option, print_document
+from cli.node.status import rebuild_text
+from cli.output import json_option, print_document, print_progress
 from cli.session import Session, administrator_command
+from client.api import Client
 from gateway.backup import gateway_database, vault_key
 from gateway.database.keys import SECRET_BYTES, Keys
 from gateway.gateway import LOCAL_LOG_KEY
@@ -20,6 +23,8 @@ from gateway.records.local_log import LOG_FILE, MARK_FILE, LocalLog
 from ledger.schema.identity import LeaseDelegate, LeasedKind
 from node.operator.directory import Directory
 from node.operator.errors import InvalidArgument
+
+POLL_S: Final = 0.5
 
 gateway = click.Group("gateway")
 
@@ -33,8 +38,25 @@ def reindex(options: ConnectionOptions) -> None:
     This reindexes records that the organization wrote, records owned by organizations, and EPCIS
     events. Patient records written by others keep their index entries, because decrypting them
     again would count as an access.
+
+    The command follows the rebuild to its end, and joins one that is already running. Interrupting
+    the command does not stop the rebuild.
     """
-    print_document(resolve(options).call(lambda api: api.post_json("/v1/gateway/reindex")))
+    print_document(resolve(options).call(_follow_rebuild))
+
+
+async def _follow_rebuild(api: Client) -> dict[str, int]:
+    progress: dict[str, Any] | None
+    progress = await api.post_json("/v1/gateway/reindex", query={"wait": "started"})
+    shown = ""
+    while progress is not None and progress["stage"] != "done":
+        if (text := rebuild_text(progress)) != shown:
+            print_progress(shown := text)
+        await asyncio.sleep(POLL_S)
+        progress = (await api.get_json("/v1/status"))["gateway"]["rebuild"]
+    if progress is None:  # The node has restarted, and has not resumed the rebuild yet.
+        return await _follow_rebuild(api)
+    return {"records": progress["records"], "events": progress["events"]}
 
 
 @gateway.command("allow-sign-in")

@@ -29,6 +29,11 @@ from client.wallets.wallet import Wallet
 from client.wire import BEHIND
 from node.operator.errors import Exit, NetworkNotReady
 
+_REBUILD_STAGES: Final = {
+    "patients": "indexing Patients and shared records (step 1 of 2)",
+    "records": "indexing the patients' records (step 2 of 2)",
+    "refresh": "indexing all records again",
+}
 _READY: Final = "/readyz"
 
 
@@ -143,11 +148,23 @@ def _print_status(document: dict[str, Any], *, shows_all: bool) -> None:
             shown["gateway"]["keys"] = _keys(document["gateway"]["keys"])
         if senders := document["gateway"].get("hl7v2"):
             shown["gateway"]["hl7v2"] = {name: _sender(each) for name, each in senders.items()}
+        if progress := shown["gateway"].pop("rebuild", None):
+            shown["gateway"]["rebuild"] = rebuild_text(progress)
         if not shows_all:
             shown["gateway"].pop("consumers", None)
     if not shows_all:
         del shown["tables"]
     print_document(document, lines(shown))
+
+
+def rebuild_text(progress: dict[str, Any]) -> str:
+    """Describes `progress`, the state of a rebuild of the gateway's index."""
+    if progress["stage"] == "done":
+        return "done"
+    text = f"{_REBUILD_STAGES.get(progress['stage'], 'indexing')}: {progress['percent']}%"
+    if progress["problem"]:
+        text += f", waiting because {progress['problem']}"
+    return text
 
 
 def _sender(report: dict[str, Any]) -> dict[str, Any]:

@@ -53,7 +53,7 @@ class Fence:
     async def token(self) -> bytes:
         """Returns the token for a write. Call it before the write's first lookup.
 
-        When it returns, each write of unknown outcome is either in the record index or can never be
+        When it returns, each write of unknown outcome is either found by lookups or can never be
         committed. Raises `Busy`, `NoQuorum`, or `Rejected` if the member may not write.
         """
         self.check_not_superseded()
@@ -61,7 +61,7 @@ class Fence:
             async with self._replacing:
                 if self._token is None:
                     await self._replace()
-        await self._index_status.wait_until_resumed()
+        await self._index_status.wait_until_resumed(by_patient=True)
         return token
 
     async def send(self, built: BuiltTransaction, token: bytes, timeout_s: float) -> Committed:

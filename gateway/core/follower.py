@@ -20,6 +20,7 @@ from chain.block import BLOCK
 from chain.transaction import BODY, SIGNED
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.failures import FailurePosition, Failures
+from gateway.core.on_demand import indexing_on_demand
 from gateway.core.retry import backoff, run_with_retries
 from gateway.database import DatabaseProblem
 from ledger.actions import Action, decode_action, kind_of
@@ -360,7 +361,7 @@ class Follower:
         pauses = backoff(RETRY_S_MIN, RETRY_S_MAX)
         while True:
             try:
-                return await consumer.consume(block)
+                return await indexing_on_demand(partial(consumer.consume, block))
             except (NoQuorum, Busy) as unavailable:
                 may_be_permanent = not isinstance(unavailable, NoQuorum | DatabaseProblem)
                 if may_be_permanent and asyncio.get_running_loop().time() >= busy_until_s:

@@ -25,7 +25,11 @@ EVENTS_FIRST_LIVE: Final = "first live block of events"
 
 
 class IndexStatus:
-    """Lets requests wait for a search index to catch up. The waits raise `Busy` on timeout."""
+    """Lets requests wait for a search index to catch up. The waits raise `Busy` on timeout.
+
+    With `by_patient`, a wait is content with a rebuild that has added the Patient resources and
+    shared records. The caller may then use only the lookups that check `RecordIndex.coverage`.
+    """
 
     def __init__(
         self,
@@ -50,6 +54,7 @@ class IndexStatus:
         self._started_at: int | None = None
         self._missed_at = 0
         self._wanted = 0
+        self._has_patients = self._has_records = True
 
     async def start(self) -> None:
         """Notes the chain's tip at startup as the height that the index must reach to be complete.
@@ -79,25 +84,34 @@ class IndexStatus:
         for the index to reach the current tip."""
         self._missed_at = self._chain.tip().height
 
+    def note_rebuild(self, *, has_patients: bool, has_records: bool) -> None:
+        """Notes how far a rebuild that does not replay blocks has come."""
+        self._has_patients, self._has_records = has_patients, has_records
+        self._changed.set()
+
     def is_complete(self) -> bool:
         """Returns whether `wait_until_complete` has nothing to wait for. Thread-safe."""
+        if not (self._is_loaded and self._has_records):
+            return False
         # Asking for height 0 does not speed up indexing, which only the event loop may do.
-        return self._is_loaded and self._indexed(0) >= self._needed(self._missed_at)
+        return self._indexed(0) >= self._needed(self._missed_at)
 
-    async def wait_until_complete(self) -> None:
+    async def wait_until_complete(self, *, by_patient: bool = False) -> None:
         """Waits until any rebuild is done and all writes since the gateway started are indexed."""
-        await self._wait_for(self._missed_at)
+        await self._wait_for(self._missed_at, by_patient=by_patient)
 
-    async def while_complete(self, search: Callable[[], Awaitable[T]]) -> T:
+    async def while_complete(
+        self, search: Callable[[], Awaitable[T]], *, by_patient: bool = False
+    ) -> T:
         """Runs `search` on a complete index, and again if a write went missing in the meantime."""
         for _ in range(_SEARCHES_MAX):
-            await self._wait_for(missed_at := self._missed_at)
+            await self._wait_for(missed_at := self._missed_at, by_patient=by_patient)
             found = await search()
             if missed_at == self._missed_at:
                 return found
         raise _behind()
 
-    async def wait_until_resumed(self) -> None:
+    async def wait_until_resumed(self, *, by_patient: bool = False) -> None:
         """Waits until the search index is complete, including writes from before the last restart.
 
         A node that has had no quorum since it started cannot tell whether it has all earlier
@@ -106,17 +120,18 @@ class IndexStatus:
         started_at = self._started_at
         if started_at is None:
             started_at = self._chain.tip().height if self._chain.can_commit() else 0
-        await self._wait_for(max(self._missed_at, started_at))
+        await self._wait_for(max(self._missed_at, started_at), by_patient=by_patient)
 
-    async def wait_until_current(self) -> None:
+    async def wait_until_current(self, *, by_patient: bool = False) -> None:
         """Waits until the search index has every block up to the current tip."""
         self._wanted = self._chain.tip().height
-        await self._wait_for(self._wanted)
+        await self._wait_for(self._wanted, by_patient=by_patient)
 
-    async def _wait_for(self, height: int) -> None:
+    async def _wait_for(self, height: int, *, by_patient: bool) -> None:
         def is_indexed() -> bool:
             needed = self._needed(height)
-            if self._is_loaded and self._indexed(needed) >= needed:
+            is_rebuilt = self._has_patients if by_patient else self._has_records
+            if self._is_loaded and is_rebuilt and self._indexed(needed) >= needed:
                 return True
             if (problem := self._database.problem) is not None:
                 raise DatabaseProblem(problem.code)

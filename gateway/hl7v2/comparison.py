@@ -182,7 +182,7 @@ class Comparison:
     async def _move_first(self, unmoved: _Unmoved) -> None:
         """Moves the records that the message updates, instead of waiting for a whole separation."""
         moved = await self._filing.intake.repairs.move_now(unmoved.records, unmoved.patient)
-        await self._store.index_status.wait_until_current()
+        await self._store.index_status.wait_until_current(by_patient=True)
         for record in moved:
             forget = partial(self._store.record_index.forget, owner_of(record), None, record)
             await self._context.in_thread(forget)
@@ -246,7 +246,7 @@ class Comparison:
     async def was_overtaken(self) -> bool:
         """Returns whether a concurrent registration, move or deletion has changed which patient and
         records the message refers to since this attempt looked them up."""
-        await self._store.index_status.wait_until_current()
+        await self._store.index_status.wait_until_current(by_patient=True)
         return self._found is not None and self._found != await self._querying(self._look_up)
 
     def _look_up(self, *, may_move: bool = False) -> _Found:

@@ -81,7 +81,7 @@ async def look_up(call: Call) -> web.Response:
     if bool(number) == bool(body.patients):
         cause, fix = "the lookup names nobody, or is ambiguous", "give either patients or a number"
         raise Problem(400, "search.no_person", cause, field="body", fix=fix)
-    await store.index_status.wait_until_current()
+    await store.index_status.wait_until_current(by_patient=True)
     patients = body.patients or await call.backend.in_thread(partial(_numbered, store, number))
     shown = await call.backend.in_thread(partial(_shown, store, officer, patients))
     # A number reveals its pseudonym, even if the details are withheld.

@@ -143,7 +143,7 @@ async def list_duplicates(call: Call) -> web.Response:
     if call.authenticated.kind != "service":
         caller = call.authenticated.principal.hex()
         _LOG.info("%s asked the gateway for duplicates of a patient", caller)
-    await call.request.app[RESOURCES].index_status.wait_until_current()
+    await call.request.app[RESOURCES].index_status.wait_until_current(by_patient=True)
     known = call.request.app[RESOURCES].known_patients
 
     def readable() -> Duplicates:
@@ -177,7 +177,7 @@ async def merge_patients(call: Call) -> web.Response:
     pair = (body.patient, body.into)
 
     async def merge(token: bytes) -> bytes:
-        await store.index_status.wait_until_current()
+        await store.index_status.wait_until_current(by_patient=True)
         # Comparing reveals content, so a denied caller skips it and gets the ledger's rejection.
         records = await call.backend.in_thread(lambda: _readable_patients(call, *pair))
         if records is not None:
@@ -254,7 +254,7 @@ async def list_doubtful(call: Call) -> web.Response:
     moves those that are filed with the wrong person. The records are read, and that is logged.
     """
     store = call.request.app[RESOURCES]
-    await store.index_status.wait_until_current()
+    await store.index_status.wait_until_current(by_patient=True)
     requester = Requester(call.authenticated.principal, "TREAT")
     doubts = Doubts(store.chain, store.persons, store.known_patients, store.reader, requester)
     try:

@@ -1,10 +1,12 @@
 """Collects the gateway's routes, including FHIR R4 and EPCIS 2.0."""
 
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from aiohttp import web
 
+from gateway.core.on_demand import indexing_on_demand
 from gateway.http.accesses import ACCESS_ROUTES
 from gateway.http.app_keys import RESOURCES
 from gateway.http.apps import APP_ROUTES
@@ -27,26 +29,26 @@ from node.api.server.calls import Call
 from node.api.server.routing import Route
 
 
-def _await_complete_index(route: Route) -> Route:
-    """Returns a copy of `route` that first waits until the record index is complete. Public routes,
-    reads by ID and questions to other hospitals do not need it, and are returned unchanged."""
-    is_read = route.method == "GET" and route.path.endswith(("{id}", "{version}"))
-    if (
-        is_read
-        or route.path.endswith("$match")
-        or (route.access is not None and route.access.public)
-    ):
+def _await_index(route: Route) -> Route:
+    """Returns a copy of `route` that first waits until the record index can serve patients. Public
+    routes, reads by ID and questions to other hospitals do not wait. A GET request starts over if
+    it needs more of an index that is being rebuilt. Writes do that themselves."""
+    if route.path.endswith("$match") or (route.access is not None and route.access.public):
         return route
+    is_read = route.method == "GET" and route.path.endswith(("{id}", "{version}"))
 
     async def respond(call: Call) -> web.StreamResponse:
-        await call.request.app[RESOURCES].index_status.wait_until_complete()
+        if not is_read:
+            await call.request.app[RESOURCES].index_status.wait_until_complete(by_patient=True)
+        if route.method == "GET":
+            return await indexing_on_demand(partial(route.respond, call))
         return await route.respond(call)
 
     return replace(route, respond=respond)
 
 
 GATEWAY_ROUTES: Final = (
-    *(_await_complete_index(route) for route in FHIR_ROUTES),
+    *(_await_index(route) for route in FHIR_ROUTES),
     *EPCIS_ROUTES,
     *PATIENT_ROUTES,
     *MESSAGE_ROUTES,

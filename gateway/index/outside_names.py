@@ -23,6 +23,7 @@ from gateway.fhir.demographics import Demographics, format_number, issued_by
 from gateway.fhir.identity import PATIENT_ALIAS
 from gateway.fhir.names import KEY_SYSTEM, PARENT
 from gateway.fhir.search.entry import Entry, Token
+from gateway.index.coverage import Stage
 from gateway.index.record_index import BATCH_RECORDS_MAX, RecordIndex
 from gateway.keys.vault import Vault
 from gateway.records.erasure import approved_erasures
@@ -161,9 +162,22 @@ class OutsideNames(BlockConsumer):
         """Maps each of `names` that is in use to its records, including deleted ones."""
         named = {self.suffix(each): each for each in names}
         found: dict[ClientId, list[bytes]] = {}
-        for record in self._index.with_suffix(list(named)) if named else ():
-            found.setdefault(named[record[-SUFFIX_BYTES:]], []).append(record)
+        if not named:
+            return found
+        with self._database.reading():
+            for record in self._index.with_suffix(list(named)):
+                found.setdefault(named[record[-SUFFIX_BYTES:]], []).append(record)
+            if self._index.coverage.may_have_gaps:
+                self._require_holders(found.get(name, ()) for name in named.values())
         return found
+
+    def _require_holders(self, found: Iterable[Iterable[bytes]]) -> None:
+        """Checks that the records `found` for each id settle what it stands for. Only one current
+        record can have an id. Without that one, any patient whom a rebuild lacks could have it."""
+        with self._chain.snapshot() as state:
+            for records in found:
+                if not any(_is_current(state, record) for record in records):
+                    self._index.coverage.require_stage(Stage.RECORDS)
 
     def with_identifier(self, name: Identifier, owners: Iterable[bytes]) -> list[bytes]:
         """Returns this organization's records about `owners` that have the identifier, however they
@@ -213,6 +227,11 @@ class OutsideNames(BlockConsumer):
 
     def _hash(self, *parts: bytes | str | int | tuple[int, int] | None) -> bytes:
         return hmac.digest(self._key, ascii(parts).encode(), "sha256")[:SUFFIX_BYTES]
+
+    def prepare(self, erasure: bytes) -> None:
+        """Raises `NotIndexed` if a rebuild lacks names that the requested `erasure` may cover. They
+        cannot be decrypted once it is carried out."""
+        self._index.coverage.require([owner_of(erasure)])
 
     def remember(self, erasure: bytes) -> None:
         """Stores the names that `erasure` covers. Call it before the index forgets the records, and
@@ -318,6 +337,11 @@ class OutsideNames(BlockConsumer):
         await self._chain.in_thread(partial(self._store, names, is_on_chain=True))
         for erasure in approved_erasures(block):
             await self._chain.in_thread(partial(self.remember, erasure))
+
+
+def _is_current(state: DecodedState, record: bytes) -> bool:
+    entry = queries.record(state, record)
+    return entry is not None and not entry.retracted and not is_record_erased(state, record)
 
 
 def _extent(state: DecodedState, erasure: ErasureEntry, record: bytes) -> Extent:

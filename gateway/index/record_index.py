@@ -14,7 +14,6 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, tzinfo
 from functools import cache, partial
-from itertools import islice
 from typing import Final
 from zlib import crc32
 
@@ -41,6 +40,7 @@ from gateway.fhir.search.parameters import HAS_GOODS, USED_IDENTIFIER, parameter
 from gateway.fhir.search.ranges import zone_fingerprint
 from gateway.fhir.supported import USED_TYPES
 from gateway.index import visibility
+from gateway.index.coverage import Coverage
 from gateway.index.former_goods import NO_GOODS, Former, FormerGoods, only_goods
 from gateway.index.inventory import Inventory
 from gateway.index.record_index_view import DETAILS_COPY, View
@@ -64,7 +64,6 @@ from ledger.schema.person import MOVED
 from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import DecodedState
 from node.backend import Busy
-from node.containment import failing, in_short
 
 BATCH_RECORDS_MAX: Final = 128
 """Maximum number of records decrypted and indexed per batch."""
@@ -120,7 +119,8 @@ def _resource(content: bytes) -> dict[str, Value] | None:
 
 class RecordIndex:
     """The gateway's searchable index of records. Its synchronous methods are blocking, and can
-    raise `DatabaseProblem`."""
+    raise `DatabaseProblem`. During a rebuild, views and lookups by owner or record raise
+    `NotIndexed` if they could miss something. Before any other lookup, wait for the whole index."""
 
     def __init__(
         self, chain: Chain, vault: Vault, keyring: Keyring, time_zone: tzinfo = UTC
@@ -134,6 +134,7 @@ class RecordIndex:
         # Rows depend on HL7's search parameters, and have local dates and permission groups.
         inputs = crc32(TEXT), zone_fingerprint(time_zone), visibility.SCHEMA.fingerprint
         self._index = Index(self._database, chain.owner, inputs=inputs)
+        self.coverage = Coverage(self._database, chain)
         self._former = FormerGoods(self._index, chain.member)
         self.visibility = Visibility(
             self._database,
@@ -168,7 +169,7 @@ class RecordIndex:
         ):
             at_ms = self._chain.next_block_ms()
             permissions = Permissions(state, requester, self._chain.member, at_ms)
-            yield View(self._index, rows, row_filter, state, permissions, tip_ms, only)
+            yield View(self._index, rows, row_filter, permissions, self.coverage, tip_ms, only)
 
     def known(self, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
         """Maps each of `records` that is indexed to its type and version. Checks no permissions."""
@@ -177,6 +178,7 @@ class RecordIndex:
 
     def type_of(self, record: bytes) -> str | None:
         """Returns the resource type of an indexed record, without checking permissions."""
+        self.coverage.require([owner_of(record)])
         known = self.known([record]).get(record)
         return known.type if known is not None and known.type else None
 
@@ -189,6 +191,7 @@ class RecordIndex:
     def names_of_deleted(self, owner: bytes) -> dict[bytes, Entry]:
         """Returns the last identifiers and date of each record of `owner` that this organization
         has deleted. A later erasure must remember them. Does not check permissions."""
+        self.coverage.require([owner])
         with self._database.reading() as rows:
             return self._index.names_of_deleted(rows, owner)
 
@@ -204,10 +207,11 @@ class RecordIndex:
             return self._index.own_patients(rows)
 
     def own_with_token(
-        self, resource_type: str, parameter: str, value: str, owners: Iterable[bytes]
+        self, resource_type: str, parameter: str, value: str, owners: Collection[bytes]
     ) -> set[bytes]:
         """Returns this organization's records of `owners` that have the identifier or case-folded
         code `value` for a search `parameter`, in any system. Does not check permissions."""
+        self.coverage.require(owners)
         with self._database.reading() as rows:
             return {
                 record
@@ -242,6 +246,7 @@ class RecordIndex:
     def own_referring_to(self, record: bytes, resource_type: str, system: str) -> list[bytes]:
         """Returns this organization's records of one type that refer to `record`, and have an
         identifier of `system`. Does not check permissions."""
+        self.coverage.require([owner_of(record)])
         with self._database.reading() as rows:
             return self._index.own_referring_to(rows, record, resource_type, system)
 
@@ -266,6 +271,7 @@ class RecordIndex:
         identifier = identifier_token(resource_type, system, value)
         if identifier is None:
             raise InvalidMessage("hl7v2.too_large", "identifier", "an identifier is too long")
+        self.coverage.require([owner])
         with self._database.reading() as rows:
             return self._index.with_identifier(rows, resource_type, identifier, owner)
 
@@ -274,6 +280,7 @@ class RecordIndex:
     ) -> dict[bytes, Entry]:
         """Maps each of `records` to its indexed search parameter values, or only those that are a
         `resource_type`. Does not check permissions."""
+        self.coverage.require(map(owner_of, records))
         with self._database.reading() as rows:
             return {
                 record: self._index.entry(rows, known.id)
@@ -281,17 +288,19 @@ class RecordIndex:
                 if known.searchable and resource_type in {None, known.type}
             }
 
-    def own_of_type(self, patients: Iterable[bytes], resource_type: str) -> list[bytes]:
+    def own_of_type(self, patients: Collection[bytes], resource_type: str) -> list[bytes]:
         """Returns the IDs of the records of one resource type that this organization wrote about
         `patients`, without checking permissions."""
+        self.coverage.require(patients)
         with self._database.reading() as rows:
             return [
                 it for each in patients for it in self._index.own_of_type(rows, each, resource_type)
             ]
 
-    def own_entries(self, patients: Iterable[bytes], resource_type: str) -> list[Entry]:
+    def own_entries(self, patients: Collection[bytes], resource_type: str) -> list[Entry]:
         """Returns the index entries of one resource type that this organization wrote about
         `patients`, without checking permissions."""
+        self.coverage.require(patients)
         own = self._chain.owner
         with self._database.reading() as rows:
             return [
@@ -512,23 +521,6 @@ class RecordIndex:
                     kept = None if is_record_erased(state, record, entry) else stated
                     self._former.add(rows, Former(record, entry.version, kept))
 
-    async def rebuild(self) -> int:
-        """Reindexes the records that this organization wrote and those that no patient owns.
-        Returns the number of records in the index. Searches keep working. Failures are logged and
-        skipped."""
-        after = b""
-        while page := await self._chain.in_thread(partial(self._records, after)):
-            after = page[-1]
-            for _, error in await failing(partial(self.index, force=True), page, passing=(Busy,)):
-                _LOG.error("cannot index a record: %s", in_short(error))
-        return await self._chain.in_thread(self.__len__)
-
-    def _records(self, after: bytes) -> list[bytes]:
-        start = RECORD.key(after) if after else b""
-        with self._chain.snapshot() as state:
-            found = islice(state.scan(RECORD.prefix, start), BATCH_RECORDS_MAX)
-            return [key.removeprefix(RECORD.prefix) for key, _ in found]
-
     def key_of(self, name: CategoryName) -> CategoryKey | None:
         """Returns a category key, or None if it is lost. Raises `Busy` until it is downloaded."""
         is_fetched = self._keyring.is_fetched(name)
@@ -592,7 +584,7 @@ class RecordIndex:
                 entry, known = queries.record(state, record), indexed.get(record)
                 if entry is None:
                     continue
-                is_ours = self._is_ours(state, record, entry)
+                is_ours = self.is_ours(state, record, entry)
                 # Only a read adds another author's record, or the copy of a Patient's details.
                 if not known and (not is_ours or original_of(state, record, entry)):
                     continue
@@ -616,7 +608,7 @@ class RecordIndex:
                     wanted.append((record, entry))
         return wanted, outdated, changed
 
-    def _is_ours(self, state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
+    def is_ours(self, state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
         """Returns whether this organization wrote `record`, or it does not belong to a patient."""
         if entry.organization == self._chain.member:
             return True

@@ -6,8 +6,11 @@ from functools import cached_property
 from typing import Final
 
 from gateway.database import Rows
+from gateway.fhir.identity import to_owner
 from gateway.fhir.search.index import History, Position, SearchResult
 from gateway.fhir.search.query import Query
+from gateway.index.coverage import Coverage, Stage
+from gateway.index.reach import reach
 from gateway.index.search.index import Index
 from gateway.index.search.search import Compartment, Search
 from gateway.index.search.statements import ReaderFilter, exists, one_of
@@ -18,7 +21,6 @@ from ledger import queries
 from ledger.access.decision import EMERGENCY_PURPOSE, author_of
 from ledger.identity.links import person_of
 from ledger.ids import OWNER_BYTES, owner_of
-from ledger.state import DecodedState
 
 DETAILS_COPY: Final = "details$copy"
 """The name under which the code `true` is indexed for the copy of a Patient's details."""
@@ -26,7 +28,8 @@ DETAILS_COPY: Final = "details$copy"
 
 class View:
     """Searches a snapshot of the record index with one requester's permissions. Use it from one
-    thread. Methods raise `TooCostly` after the search time limit.
+    thread. Methods raise `TooCostly` after the search time limit, and `NotIndexed` if a rebuild
+    has not reached all that they could find.
 
     If `only` lists (owner, category, author) tuples, patients' records must match one of them.
     Records that organizations own are not affected.
@@ -37,15 +40,16 @@ class View:
         index: Index,
         rows: Rows,
         row_filter: RowFilter,
-        state: DecodedState,
         permissions: Permissions,
+        coverage: Coverage,
         tip_ms: int,
         only: Collection[GroupKey] | None = None,
     ) -> None:
         self.author: bytes | None = None
         self.with_public = False
         self.permissions = permissions
-        self.state = state
+        self.state = permissions.state
+        self._coverage = coverage
         self.row_filter = row_filter
         self._tip_ms = tip_ms
         self._index = index
@@ -62,7 +66,11 @@ class View:
 
     def find(self, query: Query, position: Position | None = None) -> SearchResult:
         """Runs the FHIR search `query` on visible records. Returns the page at `position`."""
-        return self._search().find(query, position)
+        self._require(query)
+        found = self._search().find(query, position)
+        if query.includes:
+            self._require_targets((*found.matches, *found.included))
+        return found
 
     def history(
         self,
@@ -74,16 +82,19 @@ class View:
         """Returns up to `count` visible versions of resources of `types`, newest first, for FHIR's
         `_history`. `since_ms` leaves out the versions written before that time. `position` says
         where the previous page ended."""
+        self._coverage.require_stage(Stage.RECORDS)
         return self._search().history(types, since_ms, count, position)
 
     def owners(self, query: Query, limit: int, *, reported: bool = True) -> set[bytes]:
         """Returns up to `limit` owners of the visible records that match `query`. Records that
         patients wrote about themselves count only if `reported` is true."""
+        self._require(query)
         return self._search().owners(query, limit, reported=reported)
 
     def referrers(self, fhir_id: str, author: bytes, limit: int) -> list[bytes]:
         """Returns up to `limit` visible records of `author` that refer to the record `fhir_id`.
         Given an owner's ID in hex, returns those with unindexed references to its records."""
+        self._coverage.require_stage(Stage.RECORDS)
         found = self._rows.all(
             "SELECT r.record FROM terms t JOIN resource r ON r.id = t.id"  # noqa: S608
             f" WHERE t.key = ? AND r.author = ? AND {self._condition('t')} LIMIT ?",
@@ -103,10 +114,12 @@ class View:
     ) -> SearchResult:
         """Returns up to `count` visible records about one person (a FHIR compartment), after the
         page that ended at `position`. `wanted` has their pseudonyms and the search filters."""
+        self._coverage.require(wanted.owners)
         return self._search().compartment(wanted, count, position)
 
     def visible_type(self, record: bytes) -> str | None:
         """Returns a record's type, or None unless its current version is indexed and visible."""
+        self._coverage.require([owner_of(record)])
         entry = queries.record(self.state, record)
         known = self._index.known(self._rows, [record]).get(record)
         if entry is None or known is None or not known.searchable or known.version != entry.version:
@@ -115,6 +128,26 @@ class View:
         if self._only is not None and group not in self._only and not self._is_public(group):
             return None
         return known.type if self.permissions.sees(*group, record) else None
+
+    def _require(self, query: Query) -> None:
+        """Checks that the index has every record that could decide the matches of `query`."""
+        if not self._coverage.may_have_gaps:
+            return
+        self._coverage.require_stage(Stage.PATIENTS)
+        if self._only is None:
+            self._coverage.require(reach(query, self._search().owners))
+        else:
+            self._coverage.require(group.owner for group in self._only)
+
+    def _require_targets(self, records: Sequence[bytes]) -> None:
+        """Checks that the index has every record that `records` refer to."""
+        if not self._coverage.may_have_gaps or self._only is not None:
+            return
+        owners: set[bytes | None] = set()
+        for known in self._index.known(self._rows, records).values():
+            for references in self._index.entry(self._rows, known.id).references.values():
+                owners.update(to_owner(name) for _, name in references)
+        self._coverage.require(filter(None, owners))
 
     def _is_public(self, group: GroupKey) -> bool:
         return queries.organization_of_owner(self.state, group.owner) is not None

@@ -19,7 +19,7 @@ from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.records.scopes import is_record_erased
-from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureEntry
+from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureEntry, ErasureRequest
 from ledger.schema.consortium import OBJECT_STORE, StorageDeclare
 from ledger.schema.person import RecordMove
 from ledger.state import decoded
@@ -36,6 +36,8 @@ category, or about the whole owner if both are None."""
 
 class ErasedNames(Protocol):
     """Keeps the names of erased records, so that no write brings the records back."""
+
+    def prepare(self, erasure: bytes) -> None: ...
 
     def remember(self, erasure: bytes) -> None: ...
 
@@ -62,7 +64,7 @@ class Eraser(BlockConsumer):
     callbacks from the components that store such data, such as the vault and the record index."""
 
     name = "erasure"
-    kinds: frozenset[type[Action]] = frozenset({ErasureApprove, RecordMove})
+    kinds: frozenset[type[Action]] = frozenset({ErasureRequest, ErasureApprove, RecordMove})
 
     def __init__(
         self,
@@ -89,6 +91,9 @@ class Eraser(BlockConsumer):
 
     async def consume(self, block: FollowedBlock) -> None:
         """Deletes the data that `block` erased or moved, and attests each erasure."""
+        for followed in block.actions:
+            if isinstance(followed.action, ErasureRequest):
+                await self._chain.in_thread(partial(self._names.prepare, followed.action.erasure))
         for erasure in approved_erasures(block):
             entry = await self._entry(erasure)
             if entry is not None and entry.status == "erased":

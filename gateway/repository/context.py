@@ -205,7 +205,9 @@ class Context:
         return await executor.run(caller, if_wanted)
 
     async def pseudonyms(self, patients: Collection[bytes]) -> tuple[bytes, ...]:
-        """Returns all pseudonyms of the people in `patients`, as `linked` does."""
+        """Returns all pseudonyms of the people in `patients`, as `linked` does. A rebuild of the
+        index adds those people first."""
+        await self.store.record_index.coverage.include(patients)
 
         def fetch() -> tuple[bytes, ...]:
             with self.store.reader.permissions_for(self.requester) as permissions:

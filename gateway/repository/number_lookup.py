@@ -39,7 +39,7 @@ async def _look_up(context: Context, text: str) -> bytes:
     if len(split(text, ",")) > 1 or parts[2:] or not all(parts):
         cause = "expected one record number, as value or system|value"
         raise problem(400, "fhir.wrong_parameter", cause, _PLACE, code="value")
-    await store.index_status.wait_until_current()
+    await store.index_status.wait_until_current(by_patient=True)
     patients = await context.in_thread(partial(store.known_patients.with_value, *reversed(parts)))
     if not patients:
         cause = "no patient of this organization has this record number"

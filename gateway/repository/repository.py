@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
+from gateway.core.on_demand import indexing_on_demand
 from gateway.database import DatabaseProblem
 from gateway.fhir.bundles import Entry, Request, SingleWrite
 from gateway.fhir.identity import is_ledger_id
@@ -54,6 +55,9 @@ class Repository(Context):
 
     async def search(self, types: Sequence[str], pairs: Iterable[tuple[str, str]]) -> Resource:
         """Runs the search in `pairs` of (parameter, value), and returns one page as a Bundle."""
+        return await indexing_on_demand(partial(self._search, types, tuple(pairs)))
+
+    async def _search(self, types: Sequence[str], pairs: Iterable[tuple[str, str]]) -> Resource:
         if self.caller.is_privacy_officer and tuple(types) == ("AuditEvent",):
             pairs = await number_lookup.with_pseudonyms(self, pairs)
         now_ms = self.store.chain.clock.wall_ms()
@@ -90,7 +94,8 @@ class Repository(Context):
         Raises `FhirProblem`, `InvalidMessage`, `ReadError` or `Rejected` if nothing was written,
         and `Busy` or `NoQuorum` if the writes must be sent again.
         """
-        return await retry_lost_races(partial(self._attempt, writes), writes.lost_race)
+        attempt = partial(indexing_on_demand, partial(self._attempt, writes))
+        return await retry_lost_races(attempt, writes.lost_race)
 
     async def _attempt(self, writes: Writes) -> list[StepResult]:
         store = self.store
@@ -103,7 +108,7 @@ class Repository(Context):
         # 2. Lock. The previous holder of a lock may have failed to index its write.
         async with transaction.locked():
             if is_fenced or transaction.may_be_erased:
-                await store.index_status.wait_until_resumed()
+                await store.index_status.wait_until_resumed(by_patient=True)
 
             # 3. Plan, checking versions, references and permissions on one snapshot.
             await transaction.plan()
@@ -125,6 +130,9 @@ class Repository(Context):
     async def plan_upload(self, binary: Resource) -> tuple[Resource, Destination]:
         """Returns a new Binary with ledger ids in its references, and where to store it. Writes
         nothing. Raises `FhirProblem` if the write would be rejected."""
+        return await indexing_on_demand(partial(self._plan_upload, binary))
+
+    async def _plan_upload(self, binary: Resource) -> tuple[Resource, Destination]:
         entry = SingleWrite(0, None, binary, Request("POST", "Binary"))
         entries = await self.in_thread(partial(resolve_references, self, [entry]))
         transaction = Transaction(self, entries)

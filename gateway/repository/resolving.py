@@ -15,7 +15,7 @@ async def resolved_id(context: Context, resource_type: str, fhir_id: str) -> str
     `fhir_id` itself if it is already a ledger id, is unknown, or is hidden from the caller."""
     if not is_client_id(fhir_id):
         return fhir_id
-    await context.store.index_status.wait_until_complete()
+    await context.store.index_status.wait_until_complete(by_patient=True)
     return await context.in_thread(lambda: readable_id(context, resource_type, fhir_id))
 
 

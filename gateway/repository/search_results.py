@@ -154,6 +154,7 @@ async def with_linked(context: Context, query: Query) -> Query:
 async def open_missing(context: Context, owner: bytes) -> dict[bytes, Opened]:
     """Decrypts and indexes the visible records of `owner` that are not indexed yet, logging the
     reads. Raises `ReadError` if the owner is unknown or erased, or has only hidden records."""
+    await context.store.record_index.coverage.include([owner])
     missing = await context.in_search_thread(partial(context.missing, owner))
     return await open_and_index(context, missing)
 
@@ -206,7 +207,7 @@ async def find(context: Context, query: Query, position: Position | None) -> Pag
     """Runs a search, then logs the read of the page after `position` and decrypts that page."""
     scope = scope_of(query)
     if not (scope.owners or scope.records):  # Without an id, missing records stay missing.
-        await context.store.index_status.wait_until_resumed()
+        await context.store.index_status.wait_until_resumed(by_patient=True)
     for _ in range(ATTEMPTS_MAX):
         opened, denials = await opened_for(context, scope)
         named = await patient_searches.named(context, [query])
@@ -324,7 +325,8 @@ async def match_conditions(
                         found[condition] = _matches(context, view, query)
         return found
 
-    return await context.store.index_status.while_complete(partial(context.in_search_thread, fetch))
+    search = partial(context.in_search_thread, fetch)
+    return await context.store.index_status.while_complete(search, by_patient=True)
 
 
 def _query(context: Context, lookup: Lookup) -> Query:

@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -19,6 +19,8 @@ from gateway.core.follower import BlockConsumer, FollowedBlock, Follower
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.sqlite import in_memory
 from gateway.gateway import Gateway
+from gateway.index.coverage import Stage
+from gateway.index.rebuild import Rebuild
 from gateway.keys.key_grants import KeyGranter
 from gateway.keys.rotation import KeyRotator
 from gateway.records.erasure import Eraser
@@ -272,4 +274,23 @@ def paused(consumer: Any) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(consumer, "consume", wait)
         yield
+    resumed.set()
+
+
+@contextmanager
+def held_rebuild(stage: Stage, steps: int = 0) -> Iterator[Callable[[], bool]]:
+    """Stops every rebuild once `stage` has taken `steps` steps. Yields a check for that."""
+    take_step, resumed, tried = Rebuild._step, asyncio.Event(), 0
+
+    async def wait(rebuild: Rebuild, current: Stage) -> bool:
+        nonlocal tried
+        if current is stage:
+            tried += 1
+            if tried > steps:
+                await resumed.wait()
+        return await take_step(rebuild, current)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Rebuild, "_step", wait)
+        yield lambda: tried > steps
     resumed.set()

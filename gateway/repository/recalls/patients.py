@@ -21,6 +21,7 @@ from client.supply.recall_records import (
     RecordGap,
     RejectedMessage,
 )
+from gateway.core.on_demand import NotIndexed
 from gateway.database import DatabaseProblem
 from gateway.fhir.names import Resource
 from gateway.fhir.search.parameters import WITHOUT_GTIN
@@ -142,7 +143,7 @@ def recall_alerts(
                 return "dispensed"
             if is_complete and all(place.time_ms < since_ms for place in unsearchable()):
                 return None
-        except DatabaseProblem:  # The alerts about goods must still be listed.
+        except DatabaseProblem, NotIndexed:  # The alerts about goods must still be listed.
             return "unclear"
         return "unclear"
 

@@ -36,7 +36,7 @@ from node.api.server.calls import CHAIN_BYTES, JSON, Call
 from node.api.server.lost_response import LOST_RESPONSE
 from node.api.server.openapi import PAGE_POLICY
 from node.api.server.paging import or_404
-from node.api.server.parameters import identifier, named
+from node.api.server.parameters import choice, identifier, named
 from node.api.server.problems import Problem
 from node.api.server.routing import OBJECT, TEXT, Media, Router, responds_as, responds_with
 from node.blocks.authentication import signing_payload
@@ -251,10 +251,20 @@ async def get_token_of_member(call: Call) -> web.Response:
     return await sign_in(call)
 
 
-@ROUTES.route("POST /v1/gateway/reindex", _OPERATE, responds_with(OBJECT), problems=(404, 503))
+@ROUTES.route(
+    "POST /v1/gateway/reindex",
+    _OPERATE,
+    responds_with(OBJECT),
+    choice("wait", ("done", "started"), "done", "when to respond"),
+    problems=(404, 503),
+)
 async def reindex_gateway(call: Call) -> web.Response:
-    """Rebuilds the gateway's indexes from the chain."""
-    return call.reply(await or_404(call.api.reindex, "gateway", "path")())
+    """Rebuilds the gateway's indexes from the chain, or joins the rebuild that is running.
+
+    The rebuild continues if the caller hangs up. `gateway.rebuild` in the status has its progress.
+    """
+    reindex = or_404(call.api.reindex, "gateway", "path")
+    return call.reply(await reindex(wait=call.arguments["wait"] == "done"))
 
 
 @ROUTES.route(

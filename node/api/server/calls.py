@@ -174,7 +174,7 @@ class ApiState:
     closing: asyncio.Event = field(default_factory=asyncio.Event)
     openapi: Callable[[], bytes] = field(init=False)
     docs: Callable[[], bytes] = field(init=False)
-    reindex: Callable[[], Awaitable[Mapping[str, int]]] | None = None
+    reindex: Callable[..., Awaitable[Mapping[str, object]]] | None = None
     """Rebuilds the gateway's indexes and returns their sizes by name. None without a gateway."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""

@@ -155,13 +155,14 @@ class Extension:
 
     `error_handlers` maps a path prefix to the function that formats errors below it. `attach`
     stores the objects that the gateway's handlers need in the aiohttp application. `reindex`
-    rebuilds the gateway's indexes from the chain and returns their sizes.
+    rebuilds the gateway's indexes from the chain and returns their sizes or, with `wait=False`,
+    its progress.
     """
 
     routes: Sequence[Route]
     error_handlers: Mapping[str, Callable[[Exception, Explain], web.StreamResponse]]
     attach: Callable[[web.Application], None]
-    reindex: Callable[[], Awaitable[Mapping[str, int]]]
+    reindex: Callable[..., Awaitable[Mapping[str, object]]]
 
 
 class InvalidRouteError(Exception):

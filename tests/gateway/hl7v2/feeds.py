@@ -125,12 +125,19 @@ class Ward:
         self, *, lose_database: bool = False, meanwhile: Callable[[], object] = lambda: None
     ) -> None:
         harness, old = self.harness, self.harness.a
+        engine = old.gateway.database.engine
         await old.stop()
         if lose_database:
             rmtree(self.path / old.member)
         meanwhile()
         again = hospital(
-            harness.hospitals, self.path, harness.solo, old.member, old.session, DEFAULTS
+            harness.hospitals,
+            self.path,
+            harness.solo,
+            old.member,
+            old.session,
+            DEFAULTS,
+            engine=engine,
         )
         harness.a = await self.running.enter_async_context(again)
         self.intake = harness.a.gateway.intake

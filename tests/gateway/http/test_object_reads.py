@@ -67,7 +67,7 @@ async def test_each_reader_declares_the_objects_that_it_may_wait_for(
         assert declared, path
         undeclared += [] if all(declared) else [path]
     declared.clear()
-    await harness.a.gateway.record_index.rebuild()
+    await harness.a.gateway.rebuild.reindex()
     assert (undeclared, set(declared)) == ([], {True})
 
     def fail(*_: object) -> bytes:

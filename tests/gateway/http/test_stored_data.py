@@ -19,10 +19,11 @@ from gateway.epcis.service import event_index
 from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.index import visibility
+from gateway.index.coverage import Stage
 from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.index.search import index as search_index
 from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
-from tests.gateway.following import attested, paused
+from tests.gateway.following import attested, held_rebuild, paused
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.apps import App, enroll_app
 from tests.gateway.http.harness import Harness, hospital, observation, patient, served
@@ -131,7 +132,7 @@ async def test_upgrade_and_rollback_rebuild_one_index_and_lose_nothing(
 ) -> None:
     async def check_rebuild(number: int) -> dict[str, Any]:
         async with AsyncExitStack() as running:
-            with paused(RecordIndexUpdater), paused(EventIndexer):
+            with paused(RecordIndexUpdater), paused(EventIndexer), held_rebuild(Stage.PATIENTS):
                 await running.enter_async_context(site.restarted())
                 records = partial(site.harness.a.get, "/Patient?family=Liz&_summary=count")
                 events = partial(site.epcis.get, "/events")
@@ -181,7 +182,7 @@ async def test_damaged_row_affects_only_what_needs_it(
     async with site.restarted():
         running = site.harness.a.gateway
         assert await site.broken() == broken
-        await running.record_index.rebuild()
+        await running.rebuild.reindex()
         assert await site.broken() == after_reindex
         (warning,) = running.warnings()
         assert (warning.code, warning.cause.split()[-1]) == ("gateway.damaged_row", table)

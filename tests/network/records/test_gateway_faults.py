@@ -2,6 +2,7 @@
 logged access, and a request that must wait reports why."""
 
 import asyncio
+import json
 import re
 import time
 from collections.abc import Iterator
@@ -196,12 +197,11 @@ async def test_a_rebuilt_index_finds_the_same_records(gateways: Gateways) -> Non
         return int((await gateways.get(A, search_path)).document["total"])
 
     assert await found() == 1
-    gateways.network.run("gateway", "reindex", "--node", A, "--as", A)
-
-    async def again() -> bool:
-        return await found() == 1
-
-    await async_until(again)
+    sizes = json.loads(gateways.network.run("gateway", "reindex", "--json", user=A, node=A))
+    assert sizes.keys() == {"records", "events"}
+    assert sizes["records"] >= 2
+    assert "rebuild: done" in " ".join(gateways.network.run("status", user=A, node=A).split())
+    assert await found() == 1
 
 
 async def test_only_a_standing_consent_works_while_the_authors_node_is_down(

@@ -395,7 +395,7 @@ async def test_a_dose_keeps_its_lot_if_the_shared_drug_changes(market: Market, a
     assert (await hospital.delete(f"/{path}")).status == (204 if author == "a" else 409)
     await harness.settled()
     assert set((await listed(market, recall))[0]) == {"Before", "Versioned"}
-    await harness.b.gateway.record_index.rebuild()
+    await harness.b.gateway.rebuild.reindex()
     assert set((await listed(market, recall))[0]) == {"Before", "Versioned"}
 
 

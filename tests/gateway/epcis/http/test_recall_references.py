@@ -98,7 +98,7 @@ async def rebuild(market: Market) -> None:
     with gateway.vault.database.writing() as rows:
         for table in SCHEMA.tables:
             rows.run(f"DELETE FROM {table}")
-    await gateway.record_index.rebuild()
+    await gateway.rebuild.reindex()
 
 
 async def change(market: Market, path: str) -> None:

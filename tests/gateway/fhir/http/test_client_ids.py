@@ -27,7 +27,7 @@ async def test_client_id_works_in_urls_references_and_searches(
     assert made.document["subject"] == {"reference": f"Patient/{fhir_id}"}
     headers = {"Content-Type": "x/y", "X-Security-Context": "Patient/Liz.1"}
     assert (await harness.a.ask("POST", "/Binary", data=b"x", headers=headers)).status == 201
-    await harness.a.gateway.record_index.rebuild()
+    await harness.a.gateway.rebuild.reindex()
     assert (await harness.a.get("/Observation/Liz.1")).document == made.document
     for url in (
         "/Patient?_id=Liz.1",

@@ -103,7 +103,7 @@ async def test_update_is_a_read_only_if_it_has_the_stored_length(
     path, result = await created(harness, observation(liz[1:], code={"text": "positive"}))
     await harness.settled()
     if is_reindexed:
-        await harness.a.gateway.record_index.rebuild()
+        await harness.a.gateway.rebuild.reindex()
     chain = harness.a.gateway.chain
     before = chain.tip().height
     reply = await harness.a.put(path, result | {"code": {"text": text}})

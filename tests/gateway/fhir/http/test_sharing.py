@@ -217,7 +217,7 @@ async def test_record_index_survives_a_restart_and_can_be_rebuilt(harness: Harne
     record_index = harness.a.gateway.record_index
     count = len(record_index)
     assert count == 3
-    assert await record_index.rebuild() == count
+    assert (await harness.a.gateway.rebuild.reindex())["records"] == count
     assert (await harness.a.get("/Observation", who="service")).document["total"] == 1
     fresh = type(record_index)(
         harness.a.gateway.chain, harness.a.gateway.vault, harness.a.gateway.keyring
