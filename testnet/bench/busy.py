@@ -20,6 +20,7 @@ from testnet.bench import gateway, hl7v2
 from testnet.bench.load import enroll_services
 from testnet.bench.measures import WAIT_S, height_of, until_idle
 from testnet.network import operating
+from testnet.processes import environment
 from testnet.state import Testnet
 
 PAUSE_S: Final = 0.03
@@ -79,7 +80,7 @@ async def _importing(
     command = [sys.executable, "-P", "-m", "medlock", "fhir", "import", str(folder)]
     command += ["--source", "busy", "--dir", str(testnet.directory(member).path)]
     # Variables such as MEDLOCK_API would send the import to the caller's real node.
-    variables = {name: os.environ[name] for name in os.environ if not name.startswith("MEDLOCK_")}
+    variables = environment(os.environ)
     height = await height_of(testnet, member)
     with (
         TemporaryFile() as output,

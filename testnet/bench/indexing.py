@@ -16,8 +16,10 @@ from testnet.bench.stores import SqliteStore, Store
 
 RESOURCES: Final = 500_000
 """The size of the SQLite index up to which the two targets apply."""
-CPU_V: Final = 10.0
-WRITTEN_KB: Final = 98.0
+CPU_V: Final = 6.1
+"""80% of what Medlock 0.1.0rc1 takes for the same resources."""
+WRITTEN_KB: Final = 70.0
+"""82% of what Medlock 0.1.0rc1 writes for the same resources."""
 COMMIT_PATIENTS: Final = 7
 COMMIT_RESOURCES: Final = 420
 """The size of a measured commit, which is about that of an import's transaction."""

@@ -1,6 +1,7 @@
 """Throughput, latency and recovery benchmarks. Each needs a test network with no other load."""
 
 import asyncio
+import os
 import shutil
 import subprocess
 import sys
@@ -258,7 +259,10 @@ async def join_s(testnet: Testnet, *, by_import: bool) -> float:
     if by_import:
         command = [sys.executable, "-P", "-m", "medlock", "chain", "import", "--api", source.api]
         command += ["--dir", str(directory.path)]
-        await asyncio.to_thread(subprocess.run, command, check=True, stdout=subprocess.DEVNULL)
+        variables = processes.environment(os.environ)
+        await asyncio.to_thread(
+            subprocess.run, command, check=True, stdout=subprocess.DEVNULL, env=variables
+        )
     start(testnet, [joining.name])
     await _first_height(testnet, joining.name)
     await _until_height(testnet, joining.name, height)

@@ -2,8 +2,10 @@
 
 import json
 import os
+import socket
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 from threading import active_count
 from unittest.mock import Mock
@@ -11,9 +13,11 @@ from xml.etree.ElementTree import parse
 
 import pytest
 
+from gateway.database.postgresql import PostgresqlConnection
 from ledger.access.decision import decide
+from node.operator.errors import InvalidArgument
 from testnet.bench.decision import decision_ms
-from testnet.bench.machine import VerificationMeter, peak_with_children_mb
+from testnet.bench.machine import VerificationMeter, peak_with_children_mb, written_bytes
 from testnet.bench.main import (
     audit_page,
     network_startup,
@@ -23,6 +27,7 @@ from testnet.bench.main import (
 )
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
+from tests.support import databases
 from tests.web.harness import CHROMIUM
 
 
@@ -35,13 +40,38 @@ def test_meter_takes_a_sample_even_if_stopped_immediately_and_leaves_no_thread()
 
 
 @pytest.mark.long
-def test_benchmark_searches_find_what_the_reader_may_see() -> None:
-    report = measure_resources(21 * 68, lambda _: None)
+@pytest.mark.parametrize("engine", databases.ENGINES)
+def test_benchmark_searches_find_what_the_reader_may_see(engine: str) -> None:
+    url = None if engine == "sqlite" else databases.server().copy(None)
+    report = measure_resources(21 * 68, lambda _: None, url)
+    assert report["resources"] == 2 * 420 + 9 * 68, "23 patients, of whom 14 are measured"
+    assert all(figure["value"] > 0 for figure in report["figures"][:5]), "CPU, bytes and disk"
     names = [each["name"] for each in report["figures"]]
-    assert f"all Observations, exact total ({20 * 37})" in names, "one patient has not consented"
+    assert f"all Observations, exact total ({22 * 37})" in names, "one patient has not consented"
     empty = [each for each in names if each.endswith("(0)")]
     assert empty == ["status:not=final with no matches (0)"]
     assert sum(each["aim"] == 50 for each in report["figures"]) == 8
+
+
+@pytest.mark.long
+def test_benchmark_leaves_a_database_with_tables_alone() -> None:
+    url = databases.server().copy(None)
+    with closing(PostgresqlConnection(url, lambda: 30)) as connection:
+        connection.run("CREATE TABLE theirs (number int)")
+        with pytest.raises(InvalidArgument, match="has tables"):
+            measure_resources(1_000, lambda _: None, url)
+        tables = connection.all("SELECT tablename FROM pg_tables WHERE schemaname = 'public'")
+    assert tables == [("theirs",)]
+
+
+def test_written_bytes_count_files_but_not_sockets(tmp_path: Path) -> None:
+    before = written_bytes()
+    (tmp_path / "file").write_bytes(bytes(1_000))
+    sender, receiver = socket.socketpair()
+    with sender, receiver:
+        sender.send(bytes(100))
+        sender.sendmsg([bytes(100)])
+    assert written_bytes() - before == 1_000
 
 
 @pytest.mark.long
@@ -179,5 +209,25 @@ def test_peak_memory_includes_what_a_child_process_has_freed() -> None:
 @pytest.mark.network
 def test_the_whole_benchmark_runs() -> None:
     command = [sys.executable, "-m", "medlock", "bench", "--scale", "0.02", "--json"]
+    # The benchmark's import must ignore the node that the caller's other commands use.
+    variables = {**os.environ, "MEDLOCK_NODE": "another-node"}
+    report = json.loads(subprocess.check_output(command, env=variables))
+    figures = {figure["name"]: figure for figure in report["figures"]}
+    assert figures["the same from 1,000 senders"]["value"] > 0
+    for name, aim in {
+        "during an import, relative to idle: ORU with five results": 9,
+        "varied FHIR resources imported on one node": 100,
+        "CPU time of all nodes per imported resource": 22,
+        "records, 50 per transaction": 240,
+    }.items():
+        assert figures[name]["value"] > 0
+        assert figures[name]["aim"] == aim
+
+
+@pytest.mark.long
+@pytest.mark.network
+def test_bulk_benchmark_has_a_target_in_every_row() -> None:
+    command = [sys.executable, "-m", "medlock", "bench", "--bulk", "--scale", "0.01", "--json"]
     figures = json.loads(subprocess.check_output(command))["figures"]
-    assert {it["name"]: it["value"] for it in figures}["the same from 1,000 senders"] > 0
+    assert len(figures) == 13
+    assert all(figure["value"] > 0 and figure["aim"] for figure in figures)

@@ -1,5 +1,6 @@
 """The cost budgets: a change that makes a common operation 3% more expensive fails here."""
 
+import json
 import shutil
 import subprocess
 import sys
@@ -8,7 +9,7 @@ from typing import Final
 
 import pytest
 
-from testnet.bench.cost import budgets
+from testnet.bench.cost import budgets, release
 from testnet.bench.cost.counts import Cost
 
 ROOT: Final = Path(__file__).parents[2]
@@ -24,14 +25,16 @@ Index.add = wasteful_add
 """,
     # Only the one node that receives a transaction from the client runs this.
     "node/api/routes/batch.py": """
-import time
+import os, time
 def _decode(frame, decode=_decode):
+    with open(os.devnull, "wb") as file:
+        file.write(frame)
     time.sleep(1e-5)
     decode(frame)
     return decode(frame)
 """,
 }
-"""Code to append: SQL for each resource, and a pause and a decoding for each transaction."""
+"""Code to append: SQL for each resource, and a write, pause and decoding per transaction."""
 
 
 def check(checkout: Path) -> subprocess.CompletedProcess[str]:
@@ -52,6 +55,7 @@ def test_operations_stay_within_their_budgets() -> None:
     checked = check(ROOT)
     if checked.returncode:
         pytest.fail(checked.stderr, pytrace=False)
+    assert checked.stdout.split()[:5] == ["operation", "count", "now", "0.1.0rc1", "change"]
 
 
 @pytest.mark.long
@@ -65,7 +69,8 @@ def test_planted_waste_fails_the_check_and_is_named(tmp_path: Path) -> None:
     assert checked.returncode == 1
     for count in ("sql", "rows"):
         assert f"\nFHIR resource: {count} rose" in checked.stderr
-    for count in ("decodings", "slept_ms"):
+        assert f"\nimported resource: {count} rose" in checked.stderr
+    for count in ("decodings", "bytes", "slept_ms"):
         assert f"transaction under load: {count} rose" in checked.stderr
     assert "node start" not in checked.stderr
     if budgets.CALLS_ARE_COMPARABLE:
@@ -98,3 +103,22 @@ def test_verdict_after_budgets_were_saved(
         budgets.save(tmp_path, each)
     for line, part in zip(budgets.problems(tmp_path, now), expected, strict=True):
         assert part in line
+
+
+@pytest.mark.parametrize(
+    ("released", "expected"),
+    [
+        ({"read": {"sql": 2_000}}, "2,200 2,000 +10.0%"),
+        ({"read": {"sql": 0}}, "2,200 0 -"),
+        ({"read": {}}, "2,200 - -"),
+        ({}, "2,200 - -"),
+    ],
+)
+def test_a_count_is_shown_beside_that_of_the_release(
+    tmp_path: Path, released: dict[str, dict[str, float]], expected: str
+) -> None:
+    document = {"version": "1.0", "python": "3.14", "counts": released}
+    (tmp_path / "release.json").write_text(json.dumps(document))
+    _, row, _, note = release.comparison(tmp_path, costs(2_200))
+    assert row.split() == ["read", "sql", *expected.split()]
+    assert "Python 3.14" in note

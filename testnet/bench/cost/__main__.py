@@ -4,6 +4,7 @@
 import json
 import mimetypes
 import os
+import random
 import sys
 from argparse import ArgumentParser, Namespace
 from cProfile import Profile
@@ -11,7 +12,6 @@ from importlib import import_module, metadata
 from importlib.machinery import SourceFileLoader
 from multiprocessing import get_context
 from pathlib import Path
-from random import Random
 
 from testnet.bench.cost import budgets, release
 from testnet.bench.cost.counts import Cost
@@ -79,7 +79,9 @@ def _count(bundle: bytes | None, *, native: bool) -> dict[str, Cost]:
     mimetypes.knownfiles = []
     metadata.version("medlock")
     # IDs and serial numbers decide when the state tree's buckets split, which is expensive.
-    os.urandom = Random(0).randbytes  # noqa: S311
+    os.urandom = random.Random(0).randbytes  # noqa: S311
+    # `secrets` has its own reference to that function. Unseeded, it moves `bytes` by up to 2%.
+    vars(random)["_urandom"] = random.Random(1).randbytes  # noqa: S311
     clock = VirtualClock()
     with clock.installed():  # Before the imports, because some modules keep the clock they find.
         with Profile() as imports:
