@@ -7,6 +7,7 @@ nothing is saved between attempts (ADR 0008). All I/O goes through a `Ledger`.
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from hashlib import sha256
 
 from msgspec.structs import replace
@@ -17,7 +18,7 @@ from client.epcis.drafts import Draft, drafts_of
 from client.epcis.duplicates import missing_among
 from client.epcis.failures import CaptureFailed, blaming, blaming_actions
 from client.epcis.ledger import VIEW_UNAVAILABLE, Ledger
-from client.epcis.outsiders import holds_of_intake
+from client.epcis.outsiders import holds_of_intake, is_return
 from client.epcis.planning import PlannedEvent
 from client.epcis.recordings import record_refused
 from client.event_capture import EVENTS_MAX
@@ -50,10 +51,43 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Subm
         await _hold_spent_goods(ledger, submission.captured)
     except CaptureFailed as failure:
         submission.failure = submission.failure or failure
-    record = events[0].record
-    if record is not None and await ledger.has_record(record):
-        submission.record = record
+    submission.record = await _stored_file(ledger, events[0])
     return submission
+
+
+async def capture_accepted(ledger: Ledger, events: Sequence[PlannedEvent]) -> Submission:
+    """Commits the first of `events` together, with the same result as `capture_events` has for one
+    after another. It stops before an event that is rejected or needs a capture of its own, so it
+    may commit none. It reports no failure, and raises like `capture_events`."""
+    submission = Submission()
+    events = await ledger.in_thread(partial(_leading_sharers, events))
+    while len(events) > 1:
+        try:
+            await commit_all(ledger, events, submission.captured)
+            break
+        except CaptureFailed as failure:
+            if submission.captured or failure.event is None:
+                break
+            positions = [event.index for event in events]
+            events = events[: positions.index(failure.event.index)]
+    if submission.captured:
+        submission.record = await _stored_file(ledger, events[0])
+    return submission
+
+
+def _leading_sharers(events: Sequence[PlannedEvent]) -> Sequence[PlannedEvent]:
+    """Returns the events before the first one that needs a capture of its own. An error declaration
+    and a return look up earlier events on the chain, and a report is followed by its holds."""
+    for position, event in enumerate(events):
+        if event.declares_error or event.is_report or is_return(event):
+            return events[:position]
+    return events
+
+
+async def _stored_file(ledger: Ledger, first: PlannedEvent) -> bytes | None:
+    if first.record is not None and await ledger.has_record(first.record):
+        return first.record
+    return None
 
 
 async def _hold_spent_goods(ledger: Ledger, captured: Sequence[Captured]) -> None:

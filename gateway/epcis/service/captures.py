@@ -15,7 +15,13 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from client.epcis.capture import Submission, capture_events, check_events, check_limits
+from client.epcis.capture import (
+    Submission,
+    capture_accepted,
+    capture_events,
+    check_events,
+    check_limits,
+)
 from client.epcis.committing import Captured
 from client.epcis.document import EVENTS_MAX
 from client.epcis.failures import CaptureFailed
@@ -235,8 +241,15 @@ class Captures:
             await self._keep_for_recalls(job, events, may_send=may_send)
         if is_blocked:
             return job.without(events, _BLOCKED)
-        if not job.check:
-            return job.after(await self._submit(events), events)
+        if job.check:
+            return await self._check(job)
+        if job.behaviour == "proceed":
+            shared = await self._submit_accepted(job.likely_accepted)
+            if shared.captured:
+                return job.after(shared, job.to_do[: len(shared.captured)])
+        return job.after(await self._submit(events), events)
+
+    async def _check(self, job: Job) -> Job:
         try:
             await check_events(self._ledger, job.to_do)
         except CaptureFailed as failure:
@@ -259,6 +272,16 @@ class Captures:
     async def _submit(self, events: Sequence[PlannedEvent]) -> Submission:
         with self._seeds.attempt(self._chain.owner, events[0].id.encode()) as seed:
             return await capture_events(self._ledger.with_seed(seed), events)
+
+    async def _submit_accepted(self, events: Sequence[PlannedEvent]) -> Submission:
+        try:
+            with self._seeds.attempt(self._chain.owner, events[0].id.encode()) as seed:
+                return await capture_accepted(self._ledger.with_seed(seed), events)
+        except NoQuorum, Busy:
+            raise
+        except Exception as unexpected:  # noqa: BLE001 - alone, the event at fault gets the error
+            _LOG.error("events could not be captured together: %s", type(unexpected).__name__)
+            return Submission()
 
 
 async def _with_retries[T](work: Callable[[], Awaitable[T]]) -> T:

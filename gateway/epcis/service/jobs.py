@@ -14,6 +14,7 @@ from client.epcis.document import EVENTS_MAX
 from client.epcis.failures import KEEP_CAPTURED, CaptureFailed
 from client.epcis.judging import Judgment, Wait
 from client.epcis.planning import PlannedEvent
+from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS
 from client.fhir_json import Number, Value
 from client.redacted import Redacted
 from gateway.database import Database, Primary
@@ -158,6 +159,13 @@ class Job(Redacted, frozen=True):
         if self.behaviour == "rollback":
             return self.to_do
         return self.to_do[:1]
+
+    @property
+    def likely_accepted(self) -> tuple[PlannedEvent, ...]:
+        """The next events that are worth trying together. The more have been refused, the fewer
+        they are, because a refusal wastes the work on the events after it."""
+        between_errors = (len(self.sent) + TRANSACTION_EVENTS) // (len(self.errors) + 1)
+        return self.to_do[: min(between_errors + 1, TRANSACTION_EVENTS)]
 
     def after(self, submission: Submission, events: Sequence[PlannedEvent]) -> Job:
         """Returns the job after the `submission` of `events`, which are the first ones to do."""

@@ -105,6 +105,41 @@ async def test_proceed_captures_the_valid_events(hospitals: Hospitals, tmp_path:
         assert [each["eventID"] for each in events_in(await client.get("/events"))] == [event_id(2)]
 
 
+@pytest.mark.parametrize("refused", [(), (0,), (19,), (5, 6, 13)], ids=str)
+async def test_proceed_lets_the_events_between_refusals_share_a_block(
+    hospitals: Hospitals, tmp_path: Path, refused: tuple[int, ...]
+) -> None:
+    sent = [commissioned(number) for number in range(20)]
+    for number in refused:
+        sent[number] = foreign(number)
+    async with served(hospitals, tmp_path) as harness:
+        client = EpcisClient(harness.a)
+        before = harness.solo.store.tip().header.height
+        job = await client.capture(*sent, behaviour="proceed")
+        blocks = harness.solo.store.tip().header.height - before
+        assert blocks <= len(refused) + 2  # One of them opens the key.
+        assert tuple(error["eventIndex"] for error in job["errors"]) == refused
+        assert job["eventsCaptured"] == len(sent) - len(refused)
+        stored = {found["eventID"] for found in events_in(await client.get("/events"))}
+        assert stored == {event_id(number) for number in range(20) if number not in refused}
+
+
+async def test_proceed_skips_a_repeat_and_refuses_only_a_changed_event(
+    hospitals: Hospitals, tmp_path: Path
+) -> None:
+    async with served(hospitals, tmp_path) as harness:
+        client = EpcisClient(harness.a)
+        await client.captured(commissioned(1))
+        changed = commissioned(2) | {"eventID": event_id(1)}
+        sent = (commissioned(3), commissioned(1), commissioned(4))
+        job = await client.capture(*sent, behaviour="proceed")
+        assert (job["eventsCaptured"], job["errors"]) == (3, [])
+        job = await client.capture(commissioned(5), changed, commissioned(6), behaviour="proceed")
+        (error,) = job["errors"]
+        assert (error["code"], error["eventIndex"]) == ("supply.event_exists", 1)
+        assert len(events_in(await client.get("/events"))) == 5
+
+
 async def test_binding_node_explains_a_rejected_event(hospitals: Hospitals, tmp_path: Path) -> None:
     async with served(hospitals, tmp_path) as harness:
         reply = await EpcisClient(harness.a).post("/events", document(unpacking(1)))
@@ -172,12 +207,12 @@ async def test_event_without_an_id_gets_its_hash_id(harness: Harness) -> None:
 async def test_repeated_event_is_captured_once(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     await client.captured(event(1))
-    height = harness.solo.store.tip().header.height  # type: ignore[union-attr]
+    height = harness.height()  # type: ignore[union-attr]
     await client.captured(event(1))
     respelled = event(1, epcList=["urn:epc:id:sgtin:9521141.001234.1"])
     assert (await client.capture(respelled))["success"]
     assert (await client.post("/events", document(event(1)))).status == 201
-    assert harness.solo.store.tip().header.height == height  # type: ignore[union-attr]
+    assert harness.height() == height  # type: ignore[union-attr]
     await client.captured(event(1), event(2))
     assert await client.ids("") == [event_id(1), event_id(2)]
 
