@@ -15,10 +15,10 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from gateway.core.chain import Chain
-from gateway.core.follower import RETRY_S_MAX, RETRY_S_MIN
+from gateway.core.follower import BUSY_S_MAX, RETRY_S_MAX, RETRY_S_MIN
 from gateway.core.index_status import FIRST_LIVE, IndexStatus
 from gateway.core.retry import backoff
-from gateway.database import Database, cursors
+from gateway.database import Database, DatabaseProblem, cursors
 from gateway.database.errors import DamagedRow
 from gateway.index.coverage import Stage
 from gateway.index.outside_names import OutsideNames
@@ -66,6 +66,8 @@ class Rebuild:
         self._problem: Busy | None = None
         self._sizes: dict[str, int] | None = None
         """The sizes of the indexes when the last rebuild ended."""
+        self._paused_s = 0.0
+        """How long the current stage has waited for records."""
         self._is_loaded = False
         self._outlasted: set[Stage] = set()
         self._owner_locks = WeakValueDictionary[bytes, asyncio.Lock]()
@@ -133,6 +135,7 @@ class Rebuild:
         while True:
             async with self._changed:
                 await self._changed.wait_for(lambda: self._unfinished)
+            self._paused_s = 0.0
             for pause_s in backoff(RETRY_S_MIN, RETRY_S_MAX):
                 try:
                     await self._run_stage(min(self._unfinished))
@@ -141,6 +144,7 @@ class Rebuild:
                     _LOG.warning("the rebuild of the index is waiting: %s", busy.code)
                     await self._note(busy)
                 await asyncio.sleep(pause_s)
+                self._paused_s += pause_s
             await self._note(None)
 
     async def _run_stage(self, stage: Stage) -> None:
@@ -169,11 +173,16 @@ class Rebuild:
         return True
 
     async def _add(self, records: Sequence[bytes], *, force: bool = False) -> None:
-        """Indexes `records` in small steps. One that hits a defect is logged and skipped."""
+        """Indexes `records` in small steps. One that hits a defect is logged and skipped. So is
+        another member's that stays unavailable, or any member could halt the rebuild."""
+        passing = DatabaseProblem if self._paused_s >= BUSY_S_MAX else Busy
         index = partial(self._index.index, force=force)
         for start in range(0, len(records), STEP_RECORDS):
             part = records[start : start + STEP_RECORDS]
-            for _, error in await failing(index, part, passing=(Busy,)):
+            for (record,), error in await failing(index, part, passing=(passing,)):
+                entry = queries.record(self._chain.state, record)
+                if isinstance(error, Busy) and entry and entry.organization == self._chain.member:
+                    raise error
                 _LOG.error("cannot index a record: %s", in_short(error))
 
     def _next(self, stage: Stage) -> tuple[list[bytes], bytes | None]:

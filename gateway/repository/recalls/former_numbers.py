@@ -55,7 +55,8 @@ def _holders(index: RecordIndex, state: StateReader) -> Mapping[str, set[bytes]]
     for record, entry in index.with_goods([(FORMER_NUMBER, "true")]):
         for number, _ in entry.tokens.get(FORMER_NUMBER, ()):
             found[number.strip()].add(record)
-    for record, entry in index.entries(index.own_of_type(replaced_ids(state), "Patient")).items():
+    patients = index.own_of_type(list(replaced_ids(state)), "Patient")
+    for record, entry in index.entries(patients).items():
         for _, number in (*entry.tokens.get("identifier", ()), ("", owner_of(record).hex())):
             found[number.strip()].add(record)
     return found

@@ -10,17 +10,19 @@ from typing import Any
 import pytest
 
 from gateway.core import index_status
+from gateway.core.contents import ciphertexts
 from gateway.index import rebuild
 from gateway.index.coverage import Stage
 from gateway.index.search import index as search_index
 from gateway.repository.client_ids import ledger_id
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureRequest
+from ledger.schema.record import RECORD
 from node.backend import Busy
 from tests.gateway.following import held_rebuild
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import Ward, adt, oru, pid
-from tests.gateway.http.harness import Reply, observation, patient, puts, served, transaction
+from tests.gateway.http.harness import Reply, hide, observation, patient, puts, served, transaction
 from tests.gateway.http.helpers import approve_parts
 from tests.support.waiting import async_until
 
@@ -259,3 +261,21 @@ async def test_a_rebuild_resumes_after_a_restart_and_is_joined(
         assert await reindex("?wait=started") == before
         assert (await ward.harness.a.get("/Observation", who="service")).document["total"] == 4
     assert await reindex() == sizes
+
+
+@pytest.mark.parametrize(("author", "stage"), [("a", "patients"), ("b", "done")])
+async def test_only_an_own_record_that_is_unavailable_halts_the_rebuild(
+    ward: Ward, monkeypatch: pytest.MonkeyPatch, author: str, stage: str
+) -> None:
+    harness = ward.harness
+    made = await getattr(harness, author).post("/Location", {"resourceType": "Location"})
+    await harness.settled()
+    entry = RECORD.get(ward.state, bytes.fromhex(made.document["id"]))
+    monkeypatch.setattr(search_index, "SCHEMA", replace(search_index.SCHEMA, version=1_000))
+    monkeypatch.setattr(rebuild, "BUSY_S_MAX", 0)
+    with pytest.MonkeyPatch.context() as patch:
+        hide(harness, patch, *ciphertexts([entry]))
+        await ward.restart()
+        await async_until(lambda: progress(ward) and progress(ward).get("problem", True))
+        assert progress(ward)["stage"] == stage
+    await async_until(lambda: progress(ward)["stage"] == "done")

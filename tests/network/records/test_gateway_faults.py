@@ -197,10 +197,11 @@ async def test_a_rebuilt_index_finds_the_same_records(gateways: Gateways) -> Non
         return int((await gateways.get(A, search_path)).document["total"])
 
     assert await found() == 1
-    sizes = json.loads(gateways.network.run("gateway", "reindex", "--json", user=A, node=A))
+    as_service = ("--node", A, "--as", A)
+    sizes = json.loads(gateways.network.run("gateway", "reindex", "--json", *as_service).)
     assert sizes.keys() == {"records", "events"}
     assert sizes["records"] >= 2
-    assert "rebuild: done" in " ".join(gateways.network.run("status", user=A, node=A).split())
+    assert re.search(r"rebuild +done", gateways.network.run("status", *as_service).)
     assert await found() == 1
 
 
