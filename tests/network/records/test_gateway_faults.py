@@ -2,7 +2,6 @@
 logged access, and a request that must wait reports why."""
 
 import asyncio
-import json
 import re
 import time
 from collections.abc import Iterator
@@ -198,10 +197,10 @@ async def test_a_rebuilt_index_finds_the_same_records(gateways: Gateways) -> Non
 
     assert await found() == 1
     as_service = ("--node", A, "--as", A)
-    sizes = json.loads(gateways.network.run("gateway", "reindex", "--json", *as_service).)
+    sizes = gateways.network.run("gateway", "reindex", "--json", *as_service).document
     assert sizes.keys() == {"records", "events"}
     assert sizes["records"] >= 2
-    assert re.search(r"rebuild +done", gateways.network.run("status", *as_service).)
+    assert re.search(rb"rebuild +done", gateways.network.run("status", *as_service).out)
     assert await found() == 1
 
 
