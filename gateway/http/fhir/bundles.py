@@ -1,13 +1,14 @@
 """Transaction and batch bundles (FHIR R4 §3.1.0.11).
 
 A FHIR transaction becomes exactly one ledger transaction; if it does not fit, all of it is rejected
-(413). Each write in a batch becomes a separate ledger transaction.
+(413). Each write in a batch succeeds or fails alone, but independent creates share transactions.
 """
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from http import HTTPStatus
 from typing import Final
 
 from chain.errors import MedlockError
@@ -25,6 +26,7 @@ from gateway.fhir.outcome import FhirProblem, Issue, outcome, problem
 from gateway.fhir.planning import EntryNames, Lookup
 from gateway.fhir.search.problem import SearchProblem
 from gateway.fhir.supported import Interaction, check_interaction, known_type
+from gateway.http.fhir.batch_groups import independent_creates
 from gateway.http.fhir.context import RequestContext, as_resource
 from gateway.http.fhir.negotiation import version_in
 from gateway.http.fhir.read_interactions import READ_INTERACTIONS, ReadInteraction
@@ -97,7 +99,11 @@ async def _execute(context: RequestContext) -> Resource:
         responses = await _transaction(context, parsed)
     else:
         repository = await context.repository.for_batch(parsed.entries)
-        responses = await _Batch(replace(context, repository=repository)).run(parsed.entries)
+        batch = _Batch(replace(context, repository=repository))
+        # An idempotency key is used up entry by entry, so that a retry can complete the batch.
+        if context.caller.idempotency_key is None:
+            await batch.create_together(parsed.entries)
+        responses = await batch.run(parsed.entries)
     return await context.in_thread(lambda: response_bundle(parsed.kind, responses))
 
 
@@ -189,8 +195,30 @@ class _Batch:
         self._refusal: FhirProblem | None = None
         """Set when a read finds no room in the response. Later reads then do not start."""
 
+    async def create_together(self, entries: Sequence[Entry]) -> None:
+        """Stores those of `entries` that can share a transaction, and leaves the rest to `run`."""
+        groups = await self._context.in_thread(partial(independent_creates, entries))
+        while groups:
+            group = groups.pop(0)
+            if len(group) == 1:
+                continue
+            try:
+                self._context.call.held_response.check_wanted()
+                results = await _write(self._context, group)
+            except Exception as error:  # noqa: BLE001 - every failure becomes a response
+                failure = errors.to_problem(self._context.call.doubted(error))
+                if failure.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+                    # The group may still be committed, so it must not be written again.
+                    self._responses |= {entry.index: _failed(failure) for entry in group}
+                    return
+                middle = len(group) // 2
+                groups[:0] = group[:middle], group[middle:]
+                continue
+            for done in results:
+                self._responses[done.step.entry.index] = await _written(self._context, done)
+
     async def run(self, entries: Sequence[Entry]) -> list[EntryResponse]:
-        queue = iter(entries)
+        queue = (entry for entry in entries if entry.index not in self._responses)
         await asyncio.gather(*(self._work(queue) for _ in entries[:BATCH_CONCURRENCY]))
 
         # Reads in progress reserve more than they return, so the rest may fit one at a time.
@@ -240,9 +268,14 @@ async def _execute_entry(context: RequestContext, entry: Entry) -> EntryResponse
         held.record(size, entry.index)
         return response
     (done,) = await _write(context, [entry])
+    return await _written(context, done)
+
+
+async def _written(context: RequestContext, done: StepResult) -> EntryResponse:
+    """Returns the response to a stored write, and counts it toward the response's size."""
     response, size = await _serialized(context, _response(context, done))
     try:
-        held.reserve(size, entry.index)
+        context.call.held_response.reserve(size, done.step.entry.index)
     except NoRoom, CallerLeft:  # The write is stored, so it must not be reported as failed.
         return replace(response, resource=None, outcome=outcome([_NOT_RETURNED]))
     return response
