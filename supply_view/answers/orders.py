@@ -3,13 +3,13 @@
 These *orders* change nothing in the view, so opening or lifting one recomputes nothing.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Literal, NamedTuple
 
 from ledger.supply.naming import is_class, packaging_levels
 from supply_view.engine.step import Step
 from supply_view.facts import Fact, Recall
-from supply_view.indexes import LiftingRecall, RecallingClass, RecallingPack
+from supply_view.indexes import DecidingClass, LiftingRecall, RecallingClass, RecallingPack
 from supply_view.names import has_gtin, product_of, without_level
 from supply_view.rules.goods import Routes
 from supply_view.rules.lots import Importers, manufacturer_of
@@ -96,6 +96,19 @@ class Orders:
     def on_lot(self, lot: str, member: str) -> list[Order]:
         """Returns the orders on a member's quantity of a lot."""
         return self._on(_Goods(lot, member))
+
+    def read_ahead(self, lots: Collection[str], member: str) -> None:
+        """Finds, in a few queries, the many `lots` that cannot have an order: they have no source,
+        and nothing names them or their product. Keep it in line with `_sources` and `_naming`."""
+        in_use = self._snapshot.in_use
+        subjects = {*lots, *map(product_of, lots)}
+        recalled = in_use(RecallingClass, map(without_level, subjects))
+        concerned = {name for name in subjects if without_level(name) in recalled}
+        concerned |= in_use(DecidingClass, subjects)
+        concerned |= in_use(CaseOf, lots) | in_use(MadeBy, lots)
+        for lot in lots:
+            if lot not in concerned and product_of(lot) not in concerned:
+                self._found[_Goods(lot, member)] = []
 
     def on_item(self, name: str, member: str) -> list[Order]:
         """Returns the orders on an item, its contents, and the kits that it is or was in."""

@@ -4,17 +4,18 @@ Quantities are in millionths. Packs, and quantities without a unit, count togeth
 """
 
 from collections import Counter
-from collections.abc import Mapping
-from typing import Final, NamedTuple
+from collections.abc import Collection, Mapping
+from typing import Any, Final, NamedTuple
 
 from ledger.schema.supply_fields import Hold
 from supply_view.answers.orders import Order, Orders, in_force
+from supply_view.engine.keys import Cell
 from supply_view.facts import ONE
 from supply_view.indexes import RecallingPack
 from supply_view.names import product_of
 from supply_view.order import time_at
 from supply_view.rules.goods import PACKS, USABLE, Grade, Pile, State, Stock, Stop
-from supply_view.rules.lots import lot_expiry, unit_of
+from supply_view.rules.lots import AmendmentsOf, LotOf, OwnDate, lot_expiry, unit_of
 from supply_view.rules.tree import grade_under
 from supply_view.snapshot import Snapshot
 
@@ -75,6 +76,7 @@ class Shelves:
         self._tree = snapshot.tree(member)
         self._orders = Orders(snapshot, self._tree)
         self._terms: dict[str, LotTerms] = {}
+        self._never_stopped: set[str] = set()
         self._grades: dict[tuple[State, str], dict[str, Mapping[Grade, int]]] = {}
         self._recalled: dict[str, Counter[str]] = {}
 
@@ -82,9 +84,20 @@ class Shelves:
         """Returns what is in one of the member's places, by lot."""
         if (state, product) not in self._grades:
             fields = filter(None, (self.member, state, product))
-            keys = self.snapshot.counters(Stock, *fields)
-            self._grades[state, product] = {key.lot: self.snapshot.sums(key) for key in keys}
+            grades = {key.lot: sums for key, sums in self.snapshot.all_sums(Stock, *fields)}
+            self._grades[state, product] = grades
+            if state in {"active", "way"}:  # The other places keep lots forever.
+                self._read_ahead(grades)
         return self._grades[state, product]
+
+    def _read_ahead(self, lots: Collection[str]) -> None:
+        """Reads what `terms` needs for all `lots` at once, instead of ten queries for each."""
+        cells: list[Cell[Any]] = []
+        for lot in lots:
+            cells += LotOf(lot), AmendmentsOf(lot), OwnDate(lot, self.member)
+        self._tree.step.read_ahead(self.snapshot.cells(cells))
+        self._orders.read_ahead(lots, self.member)
+        self._never_stopped |= set(lots) - self.snapshot.in_use(Stop, lots, self.member)
 
     def lots(self, product: str = "") -> list[LotStock]:
         found = []
@@ -140,6 +153,8 @@ class Shelves:
 
     def _stopped_ms(self, lot: str) -> int | None:
         """Returns since when the member's lot has been stopped, if it is."""
+        if lot in self._never_stopped:
+            return None
         since_ms = None
         for position, number in self.snapshot.versions(Stop(self.member, lot)):
             if not number:

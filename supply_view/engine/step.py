@@ -74,6 +74,12 @@ class Step[F: Numbered]:
             self._cells[key] = self.read_cells[key] = value
         return value
 
+    def read_ahead(self, values: Mapping[Cell[Any], Any]) -> None:
+        """Takes the `values` that the source has for some cells, so that `get` need not ask."""
+        for key, value in values.items():
+            if key not in self._cells:
+                self._cells[key] = self.read_cells[key] = value
+
     def put(self, key: Cell[V], value: V) -> None:
         self.get(key)  # The engine needs the old value to see whether anything has changed.
         self._cells[key] = value

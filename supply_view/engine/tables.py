@@ -6,8 +6,9 @@ therefore be read as of any position, and a step can be run again.
 
 import zlib
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import islice
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from itertools import batched, groupby, islice
+from operator import itemgetter
 from typing import Any, Final, TypeVar
 from weakref import WeakSet
 
@@ -115,6 +116,27 @@ class Tables[F: Numbered]:
         self._cursors.add(cursor)
         return cursor
 
+    def _for_each(self, query: str, keys: Iterable[bytes]) -> Iterator[Any]:
+        """Yields the result of `query` for each key, which it calls `wanted`. One statement answers
+        hundreds of them, because starting one costs more than a lookup."""
+        for chunk in batched(keys, _KEYS_PER_QUERY, strict=False):
+            blanks = ",".join(f"({place}, ?)" for place in range(len(chunk)))
+            asked = f"WITH asked (place, wanted) AS (VALUES {blanks})"
+            statement = f"{asked} SELECT ({query}) FROM asked ORDER BY place"  # noqa: S608
+            yield from [found for (found,) in self.database.execute(statement, chunk)]
+
+    def in_use(self, table: type[Key], names: Iterable[str], *fields: object) -> set[str]:
+        """Returns those of `names` that follow `fields` in some key of an index, row or cell."""
+        stored_in = "cell"
+        if issubclass(table, Index):
+            stored_in = "entry"
+        elif issubclass(table, Row):
+            stored_in = "output"
+        prefixes = {name: prefix_of(table, *fields, name) for name in names}
+        query = f"SELECT min(key) FROM {stored_in} WHERE key >= wanted"  # noqa: S608
+        next_keys = zip(prefixes, self._for_each(query, prefixes.values()), strict=True)
+        return {name for name, key in next_keys if key and key.startswith(prefixes[name])}
+
     # Facts.
 
     def fact(self, number: int) -> F:
@@ -187,6 +209,15 @@ class Tables[F: Numbered]:
         value: V = read_value(value_decoder(type(key)).decode, stored)
         return value
 
+    def cells(self, keys: Collection[Cell[Any]]) -> dict[Cell[Any], Any]:
+        """Returns the present value of each cell, or None."""
+        query = "SELECT value FROM cell WHERE key = wanted ORDER BY position DESC LIMIT 1"
+        values = dict.fromkeys(keys)
+        for key, stored in zip(keys, self._for_each(query, map(encode_key, keys)), strict=True):
+            if stored is not None:
+                values[key] = read_value(value_decoder(type(key)).decode, stored)
+        return values
+
     def stored_cell(self, key: bytes, position: bytes) -> bytes | None:
         query = (
             "SELECT value FROM cell WHERE key = ? AND position < ? ORDER BY position DESC LIMIT 1"
@@ -209,6 +240,17 @@ class Tables[F: Numbered]:
         if position != AFTER_ALL:
             self.replay(encoded, amounts, position, AFTER_ALL, -1)
         return with_parts(key, amounts)
+
+    def all_sums[C: Counter[Any]](
+        self, table: type[C], *fields: object
+    ) -> Iterator[tuple[C, Mapping[Any, int]]]:
+        """Yields the key and amounts of each counter that `counters` lists."""
+        prefix = prefix_of(table, *fields)
+        query = "SELECT key, part, amount FROM total WHERE key > ? AND key < ? ORDER BY key, part"
+        rows = self._stream(query, (prefix, prefix + AFTER_ALL))
+        for encoded, parts in groupby(rows, itemgetter(0)):
+            key = read_value(key_decoder(table).decode, encoded)
+            yield key, with_parts(key, {part: int(amount) for _, part, amount in parts})
 
     def totals(self, key: bytes) -> Amounts:
         found = self._cursor.execute("SELECT part, amount FROM total WHERE key = ?", (key,))
