@@ -15,11 +15,11 @@ pytestmark = pytest.mark.network
 BUNDLES = 4
 """As many as an import sends at a time."""
 SLOW_BUNDLES = """
-import os, pathlib, time
+import pathlib, threading, time
 import gateway.http.fhir.bundles as bundles
 
 def slowly(bundle, read=bundles.read_bundle, folder=pathlib.Path({folder!r})):
-    (folder / os.urandom(8).hex()).touch()
+    (folder / str(threading.get_ident())).touch()
     while (folder.parent / "hold").exists():
         time.sleep(0.01)
     return read(bundle)
