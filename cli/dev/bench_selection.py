@@ -1,7 +1,7 @@
 """Runs the benchmark that an option of `medlock bench` selects instead of the whole."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -33,23 +33,41 @@ class Inputs:
 
 def measure_only(option: str, size: int, inputs: Inputs) -> dict[str, Any]:
     """Returns the report of one benchmark. `size` is the value of its `option`, if it takes one."""
-    scale, progress = inputs.scale, inputs.progress
-    benchmarks: dict[str, Callable[[], dict[str, Any]]] = {
-        "bulk": lambda: _bulk(inputs),
-        "resources_to": lambda: measure_resources(size, progress, inputs.database),
-        "entries_to": lambda: measure_state_tree(size),
-        "recall_among": lambda: _report(measure_recall(size, progress)),
-        "recall_records": lambda: _report(measure_recall_records(size, progress)),
-        "find_among": lambda: _report(measure_finding(size, progress)),
-        "expired_lots": lambda: _report(main.stock_reports(size)),
-        "packs_among": lambda: _report(asyncio.run(measure_packs(size, progress))),
-        "startup": lambda: _report([main.network_startup(progress)]),
-        "truckload": lambda: _report(asyncio.run(main.truckload_figures(scale, progress))),
-        "hl7v2": lambda: _report(asyncio.run(main.message_history(scale, progress))),
-        "notifications": lambda: _report(asyncio.run(main.notification_figures(scale, progress))),
-        "browser": lambda: _report(asyncio.run(record_view_figures(scale, progress))),
-    }
-    return benchmarks[option]()
+    match option:
+        case "bulk":
+            return _bulk(inputs)
+        case "resources_to":
+            return measure_resources(size, inputs.progress, inputs.database)
+        case "entries_to":
+            return measure_state_tree(size)
+        case "startup":
+            return _report([main.network_startup(inputs.progress)])
+    return _report(_figures(option, size, inputs.scale, inputs.progress))
+
+
+def _figures(option: str, size: int, scale: float, progress: Progress) -> list[Figure]:
+    match option:
+        case "recall_among":
+            figures = measure_recall(size, progress)
+        case "recall_records":
+            figures = measure_recall_records(size, progress)
+        case "find_among":
+            figures = measure_finding(size, progress)
+        case "expired_lots":
+            figures = main.stock_reports(size)
+        case "packs_among":
+            figures = asyncio.run(measure_packs(size, progress))
+        case "truckload":
+            figures = asyncio.run(main.truckload_figures(scale, progress))
+        case "hl7v2":
+            figures = asyncio.run(main.message_history(scale, progress))
+        case "notifications":
+            figures = asyncio.run(main.notification_figures(scale, progress))
+        case "browser":
+            figures = asyncio.run(record_view_figures(scale, progress))
+        case _:
+            raise AssertionError(f"no benchmark has the option {option}")
+    return figures
 
 
 def _bulk(inputs: Inputs) -> dict[str, Any]:
