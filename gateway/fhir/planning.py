@@ -5,7 +5,7 @@ resources, and receives the steps in FHIR's processing order: DELETE, POST, PUT,
 Planning stops after the first stage with issues, and one error lists them all.
 
 A bundle may cover several patients, so each step names its resource's owner, whose category key
-must encrypt that resource. A batch is planned as one transaction per entry.
+must encrypt that resource. A batch is planned as several transactions.
 """
 
 from collections import defaultdict
