@@ -9,12 +9,19 @@ ROUNDS_MAX: Final = 64
 """How often one piece of work may turn out to need more patients."""
 
 
-class NotIndexed(Busy):
+class Rebuilding(Busy):
+    """A lookup has to wait for the rebuild. A write that gets this error was not submitted."""
+
+    def __init__(self) -> None:
+        super().__init__("gateway.behind", "the gateway is still rebuilding its index")
+
+
+class NotIndexed(Rebuilding):
     """A lookup could miss a record, so it was not run. `catch_up()` returns once the index has what
     the lookup needs, or raises `Busy`."""
 
     def __init__(self, catch_up: Callable[[], Awaitable[None]]) -> None:
-        super().__init__("gateway.behind", "the gateway is still rebuilding its index")
+        super().__init__()
         self.catch_up = catch_up
 
 

@@ -17,6 +17,7 @@ from weakref import WeakValueDictionary
 from gateway.core.chain import Chain
 from gateway.core.follower import BUSY_S_MAX, RETRY_S_MAX, RETRY_S_MIN
 from gateway.core.index_status import FIRST_LIVE, IndexStatus
+from gateway.core.on_demand import Rebuilding
 from gateway.core.retry import backoff
 from gateway.database import Database, DatabaseProblem, cursors
 from gateway.database.errors import DamagedRow
@@ -230,12 +231,14 @@ class Rebuild:
     async def _wait_for(self, stage: Stage) -> None:
         # Once a wait has failed, the rebuild is a long one. A batch would wait for every entry.
         if stage in self._outlasted and stage in self._unfinished:
-            raise Busy("gateway.behind", "the gateway is still rebuilding its index")
+            raise Rebuilding
         try:
             await self._status.wait_until_complete(by_patient=stage is Stage.PATIENTS)
+        except DatabaseProblem:
+            raise
         except Busy:
             self._outlasted.add(stage)
-            raise
+            raise Rebuilding from None
 
     async def _note(self, problem: Busy | None) -> None:
         self._problem = problem

@@ -7,17 +7,20 @@ resource is stored, so reassigning an alias cannot redirect a reference.
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cache, partial
 from typing import Final
 
 from client.crypto.sealing import Random
+from gateway.core.on_demand import NotIndexed
 from gateway.fhir.bundles import Entry
 from gateway.fhir.identity import (
     ID,
     PATIENT_ALIAS,
     is_ledger_id,
     record_id,
+    to_owner,
     to_pseudonym,
     to_record,
 )
@@ -86,6 +89,25 @@ def is_current(store: ResourceStore, record: bytes) -> bool:
     state = decoded(store.chain.state)
     entry = queries.record(state, record)
     return entry is not None and not entry.retracted and not is_record_erased(state, record)
+
+
+def require_patients(context: Context, entries: Sequence[Entry]) -> None:
+    """Raises `NotIndexed` if a rebuild lacks a patient whom `entries` refer to. Their records are
+    the likeliest to have the entries' other client-assigned ids. Blocking."""
+    coverage = context.store.record_index.coverage
+    if not coverage.may_have_gaps:
+        return
+    names = set()
+    for entry in entries:
+        for _, text in entry.references:
+            target = relative(text, context.caller.base)
+            if target is not None and target[0] == "Patient":
+                names.add(target[1])
+    patients = set()
+    for name in names:
+        with suppress(NotIndexed):  # The name may be that of another entry.
+            patients.add(to_owner(_target_id(context.store, "Patient", name)))
+    coverage.require(filter(None, patients))
 
 
 def resolve_urls(context: Context, entries: Sequence[Entry]) -> list[Entry]:

@@ -54,6 +54,7 @@ class EntryWrites:
         """Replaces client-assigned ids with ledger ids, and applies patches."""
 
         def targeted() -> Sequence[Entry]:
+            client_ids.require_patients(context, self._entries)
             return resolve_urls(context, with_corrections(context, self._entries))
 
         def transaction(entries: Sequence[Entry]) -> Transaction:

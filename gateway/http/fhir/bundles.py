@@ -13,6 +13,7 @@ from typing import Final
 
 from chain.errors import MedlockError
 from client.fhir_json import canonical, verbatim
+from gateway.core.on_demand import Rebuilding
 from gateway.fhir.bundles import (
     BundleRequest,
     Entry,
@@ -207,7 +208,8 @@ class _Batch:
                 results = await _write(self._context, group)
             except Exception as error:  # noqa: BLE001 - every failure becomes a response
                 failure = errors.to_problem(self._context.call.doubted(error))
-                if failure.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+                is_refused = failure.status < HTTPStatus.INTERNAL_SERVER_ERROR
+                if not is_refused and not isinstance(error, Rebuilding):
                     # The group may still be committed, so it must not be written again.
                     self._responses |= {entry.index: _failed(failure) for entry in group}
                     return

@@ -181,7 +181,8 @@ async def test_a_write_is_stored_once_or_not_at_all(ward: Ward) -> None:
     async with upgraded(ward):
         a = ward.harness.a
         assert await refused(if_none(unnamed, ""))
-        assert await refused(a.put("/Observation/Named", named.result(id="Named"), who="service"))
+        stolen = named.result(id=delete.name)
+        assert await refused(a.put(f"/Observation/{delete.name}", stolen, who="service"))
         assert await refused(a.delete(delete.path("/Observation/{observation}")))
         assert await refused(a.delete("/Organization/clinic"))
         changed = update.result(id=update.observation, status="amended")
@@ -196,6 +197,31 @@ async def test_a_write_is_stored_once_or_not_at_all(ward: Ward) -> None:
         assert [reply.status for reply in replies] == [201, 200, 200, 200, 200, 200]
     for query, total in (("Patient?", 9), ("Observation?", 10), ("Observation?status=amended", 1)):
         assert (await a.get(f"/{query}&_summary=count", who="service")).document["total"] == total
+
+
+async def test_a_write_may_use_its_patients_client_assigned_ids(ward: Ward) -> None:
+    updated, cited = [await new_chart(ward, name) for name in ("Updated", "Cited")]
+    changed = updated.result(id="Updated", status="amended")
+    derived = observation("Patient/own-Cited", derivedFrom=[{"reference": "Observation/Cited"}])
+    async with upgraded(ward):
+        a = ward.harness.a
+        assert (await a.put("/Observation/Updated", changed, who="service")).status == 200
+        created = await a.post("/Observation", derived, who="service")
+        assert created.document["derivedFrom"] == [
+            {"reference": f"Observation/{cited.observation}"}
+        ]
+
+
+async def test_a_batch_entry_that_must_wait_fails_alone(ward: Ward) -> None:
+    chart = await new_chart(ward, "Batch")
+    results = [observation(f"Patient/{chart.patient}") for _ in range(4)]
+    results[1]["performer"] = [{"reference": "Practitioner/unknown"}]
+    async with upgraded(ward):
+        assert await refused(ward.harness.a.get("/Observation/unknown", who="service"))
+        batch = transaction(*results) | {"type": "batch"}
+        reply = await ward.harness.a.post("", batch, who="service")
+    statuses = [entry["response"]["status"][:3] for entry in reply.document["entry"]]
+    assert statuses == ["201", "503", "201", "201"]
 
 
 async def test_a_message_is_applied_unless_another_patient_could_have_its_key(ward: Ward) -> None:
