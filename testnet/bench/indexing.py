@@ -16,7 +16,7 @@ from testnet.bench.stores import SqliteStore, Store
 
 RESOURCES: Final = 500_000
 """The size of the SQLite index up to which the two targets apply."""
-CPU_V: Final = 6.1
+CPU_V: Final = 4.9
 """80% of what Medlock 0.1.0rc1 takes for the same resources."""
 WRITTEN_KB: Final = 70.0
 """82% of what Medlock 0.1.0rc1 writes for the same resources."""
