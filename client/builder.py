@@ -36,7 +36,6 @@ from client.crypto.category import (
 )
 from client.crypto.category import seal_category_key as seal_to
 from client.crypto.content import ContentId, DataKey, SealedContent, content_id_of, seal_content
-from client.crypto.handover import seal_handover
 from client.crypto.label import NO_LABEL, label_of
 from client.crypto.note import seal_note
 from client.crypto.product_key import KEY_BYTES, seal_product_key
@@ -44,6 +43,7 @@ from client.crypto.sealing import Random, seeded
 from client.crypto.shares import Custodians, commitment_of, split
 from client.errors import UsageError
 from client.transfers import transfer_s
+from client.wallets.handover import seal_handover
 from client.wallets.wallet import Wallet
 from ledger.actions import ACTION, Action
 from ledger.ids import (

@@ -27,7 +27,6 @@ from client.builder import Network, Provision, TransactionBuilder
 from client.bundle import read_entries
 from client.categories import GENERAL, category_tag, find_category
 from client.consents import add_grant
-from client.crypto.hidden_serials import ProductKeys
 from client.crypto.sealing import seeded
 from client.errors import ApiError, CommitRejected, OutcomeUnknown, UsageError
 from client.fhir_json import canonical, parse
@@ -49,6 +48,7 @@ from client.logged_reading import KEY_GRANT_S, Content, read_by_gateway
 from client.models.patients import ExplainedExemption, LinkStatus
 from client.reading import RecordReader
 from client.repeats import Write, resume
+from client.supply.hidden_serials import ProductKeys
 from client.supply.recalls import complete_recall, scope_of
 from client.supply.scanned import scan
 from client.transport import DOWNLOAD_BYTES_MAX, RetryPolicy, Transport

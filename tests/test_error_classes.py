@@ -11,7 +11,7 @@ import pytest
 
 from chain.errors import InvalidMessage, Kind, MedlockError
 from cli.error_mapping import explain
-from client.epcis.failures import CaptureFailed
+from client.capture.failures import CaptureFailed
 from gateway.core.chain import NoQuorum
 from gateway.epcis.problem import EpcisException
 from gateway.fhir.outcome import FhirProblem, IssueType

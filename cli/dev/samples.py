@@ -28,8 +28,8 @@ from cli.dev.sample_users import (
 )
 from cli.supply.api_ledger import ApiLedger
 from client.api import now_ms
+from client.capture.planning import CaptureOptions, plan
 from client.epcis.document import parse_document
-from client.epcis.planning import CaptureOptions, plan
 from client.event_capture import EventToCapture, add_event
 from client.files import write_atomically
 from client.wallets.wallet import card, card_code, new_wallet

@@ -15,8 +15,7 @@ from msgspec.structs import replace
 from cli.arguments import FILE, own_file, passphrase_option
 from cli.output import format_time, json_option, print_document, print_progress
 from client.api import Client
-from client.transport import Transport
-from client.wallets.cosigning import (
+from client.cosigning import (
     DRAFT_VALIDITY_MS_MAX,
     JOIN_PAGE,
     Cosignature,
@@ -27,6 +26,7 @@ from client.wallets.cosigning import (
     fits,
     signed_bytes,
 )
+from client.transport import Transport
 from client.wallets.passphrase import read_passphrase
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
 from ledger.schema.consent import ProxyAppoint

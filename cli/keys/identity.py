@@ -12,9 +12,9 @@ from cli.options import entry_document, patient_option
 from cli.output import format_time, print_document, print_list
 from cli.session import Session, member_command, personal_command
 from client import endpoints
+from client.cosigning import Invitation, fingerprint
 from client.errors import ApiError
 from client.models.patients import ListedChange
-from client.wallets.cosigning import Invitation, fingerprint
 from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.schema.identity_change import (

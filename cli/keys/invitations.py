@@ -14,8 +14,7 @@ from cli.error_mapping import rejection_error
 from cli.output import print_progress
 from cli.session import Session
 from client.builder import NONCE_BYTES
-from client.errors import ApiError
-from client.wallets.cosigning import (
+from client.cosigning import (
     DRAFT_VALIDITY_MS,
     CosignedAction,
     CosigningApi,
@@ -24,6 +23,7 @@ from client.wallets.cosigning import (
     fingerprint,
     invite,
 )
+from client.errors import ApiError
 from ledger.codes import REJECTIONS
 from node.operator.errors import OperatorError, VerificationFailed
 

@@ -18,7 +18,7 @@ from cli.output import format_time, print_document, print_list
 from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.builder import ProxyScope
-from client.wallets.cosigning import Invitation
+from client.cosigning import Invitation
 from ledger.ids import restricted_category
 from ledger.schema.consent import ProxyRevoke
 from ledger.schema.fields import Permission

@@ -1,4 +1,4 @@
-"""Gives `client.epcis.capture` the chain through any member's node, with the keys of a wallet."""
+"""Gives `client.capture.capture` the chain through any member's node, with the keys of a wallet."""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -11,11 +11,11 @@ from cli.session import Session
 from client import endpoints
 from client.api import Argument, Submitted
 from client.builder import TransactionBuilder
+from client.capture.ledger import Owners, Readers, Stored
 from client.committed_events import download_document, read_event
 from client.crypto.category import CategoryKey, CategoryName
 from client.epcis.events import Event
 from client.epcis.facts import parties_named, products_named
-from client.epcis.ledger import Owners, Readers, Stored
 from client.errors import ApiError, NotARecipient, Tampered
 from client.event_capture import readers_category
 from client.models.findings import CheckFinding, EventFindings

@@ -10,8 +10,8 @@ from cli.output import column_table, print_document
 from cli.session import Session, member_command
 from cli.supply.formatting import format_amount
 from cli.supply.patients import GAPS, dispensing_pages, format_gaps, former_wallets
+from client.capture.outsiders import glns_of
 from client.committed_events import read_event
-from client.epcis.outsiders import glns_of
 from client.models.recalls import Dispensing
 from client.reading import RecordReader
 

@@ -21,8 +21,6 @@ from cli.supply.formatting import format_amount, format_totals, print_goods
 from client import endpoints
 from client.api import PAGE_SIZE
 from client.committed_events import read_event
-from client.crypto.handover import open_handover
-from client.crypto.hidden_serials import ProductKeys
 from client.epcis.facts import hidden_name
 from client.errors import ApiError, Tampered
 from client.files import read_bounded
@@ -30,8 +28,10 @@ from client.models.paging import RecallPage
 from client.models.recalls import Dispensing
 from client.reading import RecordReader
 from client.supply.dispensing import tag_keys
+from client.supply.hidden_serials import ProductKeys
 from client.supply.recall_records import RECALL_RECORDS, REJECTED_MAX, AffectedPatients
 from client.supply.recipients import NO_MATCH, Dose, Recipients, find_recipients, split_numbers
+from client.wallets.handover import open_handover
 from client.wallets.wallet import Wallet
 from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED

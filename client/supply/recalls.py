@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterable, Sequence
 from client import endpoints
 from client.api import Client
 from client.builder import TransactionBuilder
-from client.crypto.hidden_serials import ProductKeys
 from client.errors import CommitRejected, UsageError
+from client.supply.hidden_serials import ProductKeys
 from client.supply.scanned import Scanned
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX

@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from typing import Any, Final, Literal, cast
 
 from chain.errors import Kind, Rejected
-from client.epcis.failures import EVENT_EXISTS, CaptureFailed
+from client.capture.failures import EVENT_EXISTS, CaptureFailed
+from client.capture.judging import CORRECT_RECORDED
 from client.epcis.faults import InvalidDocument
-from client.epcis.judging import CORRECT_RECORDED
 from client.errors import NotARecipient
 from node.api.server import problems
 from node.api.server.problems import Problem

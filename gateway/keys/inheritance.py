@@ -11,9 +11,9 @@ from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
-from client.crypto.handover import open_handover
 from client.crypto.sealing import PrivateKey
 from client.errors import NotARecipient, Tampered
+from client.wallets.handover import open_handover
 from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
 from ledger import queries

@@ -19,8 +19,8 @@ import uvloop
 from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
 from chain.transport import transport_certificate
 from cli.keys import invitations
+from client.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
 from client.crypto.sealing import new_private_key
-from client.wallets.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
 from gateway.gateway import Gateway, GatewaySettings

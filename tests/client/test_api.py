@@ -17,7 +17,7 @@ from aiohttp import web
 from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.keys import SigningKey
-from client import endpoints, files
+from client import cosigning, endpoints, files
 from client.api import AHEAD_MS_MAX, Client, connect
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import Recipient
@@ -25,7 +25,6 @@ from client.crypto.sealing import Random
 from client.errors import ApiError, Tampered
 from client.transfers import PIECE_BYTES
 from client.transport import RetryPolicy, Transport
-from client.wallets import cosigning
 from client.wallets.wallet import new_wallet
 from client.writing import organization_recipient
 from ledger.ids import organization_owner

@@ -8,8 +8,8 @@ import pytest
 from playwright.sync_api import Locator, Page, Route, expect
 
 from chain.document import to_document
+from client.cosigning import fingerprint
 from client.errors import Tampered
-from client.wallets.cosigning import fingerprint
 from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import Wallet, card, new_wallet
 from tests.support.decrypting import decrypt

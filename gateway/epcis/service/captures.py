@@ -15,21 +15,21 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from client.epcis.capture import (
+from client.capture.capture import (
     Submission,
     capture_accepted,
     capture_events,
     check_events,
     check_limits,
 )
-from client.epcis.committing import Captured
+from client.capture.committing import Captured
+from client.capture.failures import CaptureFailed
+from client.capture.judging import VIEW_WAIT_S, Wait, judge
+from client.capture.planning import EVENT_LIST, CaptureOptions, CaptureTooLarge, PlannedEvent
+from client.capture.preparing import read_document
+from client.capture.recordings import concerns_recalls
 from client.epcis.document import EVENTS_MAX
-from client.epcis.failures import CaptureFailed
 from client.epcis.faults import Fault, InvalidDocument
-from client.epcis.judging import VIEW_WAIT_S, Wait, judge
-from client.epcis.planning import EVENT_LIST, CaptureOptions, CaptureTooLarge, PlannedEvent
-from client.epcis.preparing import read_document
-from client.epcis.recordings import concerns_recalls
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.retry import backoff, run_with_retries
 from gateway.core.seeds import Seeds

@@ -12,8 +12,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from client.capture.planning import REJECTED_PACKING
 from client.crypto.category import CategoryKey
-from client.epcis.planning import REJECTED_PACKING
 from client.event_capture import own_key
 from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock

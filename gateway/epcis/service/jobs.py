@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from chain.codec import Codec
 from chain.types import Milliseconds, PrincipalId, RecordId, Unsigned
-from client.epcis.capture import Submission
-from client.epcis.committing import Captured
+from client.capture.capture import Submission
+from client.capture.committing import Captured
+from client.capture.failures import KEEP_CAPTURED, CaptureFailed
+from client.capture.judging import Judgment, Wait
+from client.capture.planning import PlannedEvent
 from client.epcis.document import EVENTS_MAX
-from client.epcis.failures import KEEP_CAPTURED, CaptureFailed
-from client.epcis.judging import Judgment, Wait
-from client.epcis.planning import PlannedEvent
 from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS
 from client.fhir_json import Number, Value
 from client.redacted import Redacted

@@ -1,4 +1,4 @@
-"""Gives `client.epcis.capture` the chain of the gateway's node, with the organization's keys."""
+"""Gives `client.capture.capture` the chain of the gateway's node, with the organization's keys."""
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
@@ -8,11 +8,11 @@ from typing import Self, TypeVar
 from chain.codec import Codec
 from chain.genesis import Parameters
 from client.builder import TransactionBuilder
+from client.capture.ledger import Owners, Readers, Stored
 from client.committed_events import only_event
 from client.crypto.category import CategoryKey, CategoryName
 from client.epcis.events import Event
 from client.epcis.facts import parties_named, products_named
-from client.epcis.ledger import Owners, Readers, Stored
 from client.errors import Tampered
 from client.event_capture import readers_category
 from client.models.findings import CheckFinding, EventFindings

@@ -15,11 +15,11 @@ from typing import Final, Literal, cast
 import msgspec
 
 from chain.errors import InvalidMessage
+from client.capture.parts import part_id
 from client.epcis.document import parse_document
 from client.epcis.events import Event, Quantity
 from client.epcis.facts import hidden_name
 from client.epcis.identifiers import Identifier, Kind, parse_identifier
-from client.epcis.parts import part_id
 from gateway.core.chain import Chain
 from gateway.epcis.model.documents import instant
 from gateway.epcis.model.shipment_file import FileEvent, ShipmentFile

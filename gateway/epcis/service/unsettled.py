@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
+from client.capture.judging import BEHIND, NOT_JUDGED
 from client.epcis.facts import step_of
-from client.epcis.judging import BEHIND, NOT_JUDGED
 from client.models.paging import Page
 from client.models.supply import WaitingEvent
 from gateway.core.chain import Chain

@@ -9,10 +9,10 @@ from urllib.parse import quote
 from aiohttp import web
 
 from chain.errors import InvalidMessage
+from client.capture.failures import CaptureFailed
+from client.capture.planning import CaptureTooLarge
 from client.epcis.document import DOCUMENT_BYTES_MAX, EVENTS_MAX
-from client.epcis.failures import CaptureFailed
 from client.epcis.faults import Fault, InvalidDocument
-from client.epcis.planning import CaptureTooLarge
 from client.epcis.xml import NODES_MAX, is_xml
 from client.fhir_json import Value
 from gateway.epcis.model.documents import single_event

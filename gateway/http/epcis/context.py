@@ -14,7 +14,7 @@ from typing import Final, TypeVar, cast, get_args
 from aiohttp import web
 
 from chain.types import MILLISECONDS_MAX
-from client.epcis.planning import CaptureOptions
+from client.capture.planning import CaptureOptions
 from client.epcis.reader import epoch_ms
 from client.event_capture import Visibility
 from client.fhir_json import Value, canonical, parse

@@ -1,4 +1,4 @@
-"""Routes that relay a co-signature from another device (`client.wallets.cosigning`).
+"""Routes that relay a co-signature from another device (`client.cosigning`).
 
 The co-signing device has no keys on the ledger yet and cannot sign in, so its credential is the
 session's random code. The steps are to post the co-signer's card, the action to sign, and the
@@ -18,8 +18,7 @@ from chain.errors import Rejected
 from chain.genesis import GenesisPrincipal
 from chain.keys import check_encryption_key, check_public_key, check_suite, verify
 from client import endpoints
-from client.models.node import TimeProof
-from client.wallets.cosigning import (
+from client.cosigning import (
     JOIN_PAGE,
     PATH,
     Cosignature,
@@ -30,6 +29,7 @@ from client.wallets.cosigning import (
     fits,
     signed_bytes,
 )
+from client.models.node import TimeProof
 from ledger import queries
 from ledger.authority import organization_of
 from ledger.identity import key_changes, recoveries

@@ -17,8 +17,8 @@ from chain.block import Header
 from chain.codec import Record
 from chain.document import to_document
 from chain.types import DAY_MS
+from client.cosigning import Cosigning
 from client.models.paging import EventGaps
-from client.wallets.cosigning import Cosigning
 from client.wire import CONTENT_TYPE, TOKEN_PATH
 from ledger.state import StateReader
 from limits.budget import FairBudget

@@ -12,8 +12,8 @@ import pytest
 from msgspec.structs import replace
 
 from cli.keys.cosign import sign_draft
+from client.cosigning import Draft
 from client.errors import WalletError
-from client.wallets.cosigning import Draft
 from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import card, new_wallet, save_wallet
 from ledger.schema.recovery import PatientActivate

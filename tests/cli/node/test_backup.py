@@ -13,7 +13,7 @@ from msgspec import msgpack
 
 from chain.types import DAY_MS
 from cli.output import format_time
-from client.epcis.planning import PlannedEvent
+from client.capture.planning import PlannedEvent
 from client.wallets.encrypted_file import lock
 from client.wallets.wallet import encrypt_wallet, load_wallet
 from gateway.backup import NAMESPACES, read_backup

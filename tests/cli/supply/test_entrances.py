@@ -15,8 +15,8 @@ import pytest
 from msgspec.structs import replace
 
 from client.builder import TransactionBuilder
+from client.capture.planning import CaptureOptions, fallback_id, plan
 from client.epcis.document import parse_document
-from client.epcis.planning import CaptureOptions, fallback_id, plan
 from client.wallets.wallet import new_wallet
 from ledger.ids import event_category
 from ledger.prepare import prepare

@@ -18,8 +18,8 @@ from chain.keys import SigningKey
 from chain.transport import transport_certificate
 from client.builder import Provision
 from client.crypto.category import CategoryName, open_category_key
-from client.crypto.handover import seal_handover
 from client.crypto.sealing import new_private_key
+from client.wallets.handover import seal_handover
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, recipient
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.hl7v2.message import parse

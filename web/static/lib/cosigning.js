@@ -1,4 +1,4 @@
-/** Remote co-signing, as in `client/wallets/cosigning.py`. */
+/** Remote co-signing, as in `client/cosigning.py`. */
 
 import { useRef } from "preact/hooks";
 import { base32, grouped } from "./base32.js";

@@ -11,9 +11,9 @@ from urllib.parse import quote
 
 import pytest
 
+from client.capture.nesting import Nesting
+from client.capture.parts import part_id
 from client.epcis.identifiers import parse_identifier
-from client.epcis.nesting import Nesting
-from client.epcis.parts import part_id
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, encoded, events_in
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, read

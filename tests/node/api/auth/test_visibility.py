@@ -11,7 +11,7 @@ import pytest
 
 from cli.supply import api_ledger
 from client.builder import Provision, ProxyScope
-from client.epcis import duplicates, preparing
+from client.capture import duplicates, preparing
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.access import patient_queries
 from ledger.access.decision import Actor

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from chain.document import from_document, to_document
 from chain.transaction import Approval
-from client.wallets.cosigning import PATH, Cosignature, Cosigning, Draft, Invitation, signed_bytes
+from client.cosigning import PATH, Cosignature, Cosigning, Draft, Invitation, signed_bytes
 from client.wallets.wallet import Wallet, card
 from ledger.identity.changes import DECISION_MS_MAX
 from ledger.ids import new_case_id

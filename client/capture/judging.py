@@ -5,9 +5,9 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from chain.errors import Kind, MedlockError, Rejected
-from client.epcis.committing import Captured
-from client.epcis.failures import CaptureFailed
-from client.epcis.ledger import Ledger
+from client.capture.committing import Captured
+from client.capture.failures import CaptureFailed
+from client.capture.ledger import Ledger
 from client.models.findings import EventFinding
 from ledger.codes import explanation_of
 

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from chain.errors import InvalidMessage, MedlockError, Rejected
-from client.epcis.planning import PlannedEvent
+from client.capture.planning import PlannedEvent
 
 EVENT_EXISTS: Final = "supply.event_exists"
 KEEP_CAPTURED: Final = (

@@ -8,13 +8,13 @@ from hmac import compare_digest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
+from client.capture.drafts import Draft
+from client.capture.failures import EVENT_EXISTS, CaptureFailed
+from client.capture.ledger import Ledger, Readers, Stored
+from client.capture.outsiders import glns_of
+from client.capture.planning import PlannedEvent, fallback_id
 from client.crypto.category import CategoryKey
-from client.epcis.drafts import Draft
-from client.epcis.failures import EVENT_EXISTS, CaptureFailed
 from client.epcis.identity import event_identity, is_same
-from client.epcis.ledger import Ledger, Readers, Stored
-from client.epcis.outsiders import glns_of
-from client.epcis.planning import PlannedEvent, fallback_id
 from client.event_capture import event_names, readers_of
 from client.fhir_json import canonical
 from ledger.schema.goods import PARTY, EventEntry

@@ -7,17 +7,12 @@ from functools import partial
 from msgspec import structs
 
 from chain.errors import MedlockError, Rejected
-from client.committed_events import only_event
-from client.epcis.document import Document, parse_document
-from client.epcis.events import Event
-from client.epcis.failures import CaptureFailed
-from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument
-from client.epcis.keys import Identifier
-from client.epcis.ledger import VIEW_UNAVAILABLE, Ledger
-from client.epcis.nesting import Nesting
-from client.epcis.outsiders import addressed, as_intake
-from client.epcis.parts import Division, is_divided, items_of, outline_of, part_id, parts_of
-from client.epcis.planning import (
+from client.capture.failures import CaptureFailed
+from client.capture.ledger import VIEW_UNAVAILABLE, Ledger
+from client.capture.nesting import Nesting
+from client.capture.outsiders import addressed, as_intake
+from client.capture.parts import Division, is_divided, items_of, outline_of, part_id, parts_of
+from client.capture.planning import (
     EVENT_LIST,
     CaptureOptions,
     CaptureTooLarge,
@@ -25,6 +20,11 @@ from client.epcis.planning import (
     in_order,
     plan,
 )
+from client.committed_events import only_event
+from client.epcis.document import Document, parse_document
+from client.epcis.events import Event
+from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument
+from client.epcis.keys import Identifier
 from client.event_capture import event_names, readers_of, standalone
 from client.wallets.key_replacement import without_pending_organization_keys
 from client.wallets.wallet import Wallet

@@ -3,10 +3,10 @@
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping
 
+from client.capture.parts import Around, items_of, outline_of
 from client.epcis.events import Event
 from client.epcis.facts import ledger_name
 from client.epcis.keys import Identifier
-from client.epcis.parts import Around, items_of, outline_of
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.events.steps import keeps_packed, rule_of
 from ledger.supply.events.wellformed import ITEM_BYTES_MAX

@@ -11,13 +11,13 @@ from typing import Final, cast
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
+from client.capture.parts import derived_id, parts_of
+from client.capture.planning import PlannedEvent, fallback_id
 from client.epcis.document import parse_document
 from client.epcis.events import Event, Typed
 from client.epcis.facts import has_ward_source, is_adverse, products_named, receiver_of
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.master_data import ProductData
-from client.epcis.parts import derived_id, parts_of
-from client.epcis.planning import PlannedEvent, fallback_id
 from client.fhir_json import Value, canonical
 from client.supply.dispensing import tags_of
 from client.wallets.wallet import Wallet

@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from chain import errors
 from chain.genesis import MEMBERS_MAX
 from chain.types import Hash, MemberId, Milliseconds, RecordId, Unsigned
+from client.capture.parts import Division, derived_id, is_divided, parts_of
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
 from client.epcis.events import Action, Event, EventType
 from client.epcis.facts import capture_of
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
 from client.epcis.keys import Kind
-from client.epcis.parts import Division, derived_id, is_divided, parts_of
 from client.event_capture import NO_CONTENT, Visibility, standalone
 from client.fhir_json import canonical
 from client.redacted import Redacted
@@ -51,8 +51,8 @@ class CaptureOptions:
     hidden serial numbers. `patient` is the organization's own identifier for the patient who gets
     the goods, and `no_patient` says that the goods went to a ward, for no patient in particular.
     `intake` says that the document comes from a supplier outside the consortium
-    (`client.epcis.outsiders`). `due_ms` is when the document's shipments should arrive. Unless the
-    capture is `final`, an event waits while a missing event could explain its findings. With
+    (`client.capture.outsiders`). `due_ms` is when the document's shipments should arrive. Unless
+    the capture is `final`, an event waits while a missing event could explain its findings. With
     `check`, the document is first tried against the view, and refused for any finding.
     """
 

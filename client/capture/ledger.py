@@ -83,7 +83,7 @@ class Ledger(Protocol):
         """Returns the container that each item is directly in, if any."""
 
     def exports(self, name: str) -> AsyncIterator[tuple[Event | None, Amount | None]]:
-        """See `client.epcis.outsiders.Exports`."""
+        """See `client.capture.outsiders.Exports`."""
 
     async def check(self, actions: Sequence[SupplyCapture]) -> Sequence[CheckFinding]:
         """Returns the findings that `actions` would get. Raises `InvalidMessage` for their form."""

@@ -1,6 +1,6 @@
 """Captures EPCIS events: the one algorithm behind the gateway and `medlock supply capture`.
 
-Each event goes to the chain at once. Whether it adds up is for `client.epcis.judging` to report.
+Each event goes to the chain at once. Whether it adds up is for `client.capture.judging` to report.
 Capturing a document again is harmless, even while an earlier attempt may still be committed, so
 nothing is saved between attempts (ADR 0008). All I/O goes through a `Ledger`.
 """
@@ -13,14 +13,14 @@ from hashlib import sha256
 from msgspec.structs import replace
 
 from chain.errors import MedlockError, Rejected
-from client.epcis.committing import Captured, commit_all
-from client.epcis.drafts import Draft, drafts_of
-from client.epcis.duplicates import missing_among
-from client.epcis.failures import CaptureFailed, blaming, blaming_actions
-from client.epcis.ledger import VIEW_UNAVAILABLE, Ledger
-from client.epcis.outsiders import holds_of_intake, is_return
-from client.epcis.planning import PlannedEvent
-from client.epcis.recordings import record_refused
+from client.capture.committing import Captured, commit_all
+from client.capture.drafts import Draft, drafts_of
+from client.capture.duplicates import missing_among
+from client.capture.failures import CaptureFailed, blaming, blaming_actions
+from client.capture.ledger import VIEW_UNAVAILABLE, Ledger
+from client.capture.outsiders import holds_of_intake, is_return
+from client.capture.planning import PlannedEvent
+from client.capture.recordings import record_refused
 from client.event_capture import EVENTS_MAX
 from ledger.schema.goods import SupplyCapture
 

@@ -7,13 +7,13 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
+from client.capture.failures import CaptureFailed
+from client.capture.ledger import Ledger, Readers, Stored
+from client.capture.outsiders import is_return
+from client.capture.planning import EVENT_TOO_LARGE, CaptureTooLarge, PlannedEvent
 from client.crypto.product_key import not_shared
 from client.epcis.events import Event
 from client.epcis.facts import parties_named
-from client.epcis.failures import CaptureFailed
-from client.epcis.ledger import Ledger, Readers, Stored
-from client.epcis.outsiders import is_return
-from client.epcis.planning import EVENT_TOO_LARGE, CaptureTooLarge, PlannedEvent
 from client.event_capture import NO_CONTENT, readers_of
 from ledger.ids import event_category
 from ledger.rules import weight_of

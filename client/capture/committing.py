@@ -5,13 +5,13 @@ from typing import Final
 
 from chain.errors import MedlockError, Rejected
 from chain.types import Hash, Unsigned
+from client.capture.drafts import Draft, drafts_of
+from client.capture.duplicates import missing_among
+from client.capture.failures import EVENT_EXISTS, CaptureFailed, blaming, blaming_actions
+from client.capture.ledger import VIEW_UNAVAILABLE, Ledger, Readers
+from client.capture.outsiders import check_return, with_file
+from client.capture.planning import PlannedEvent
 from client.crypto.category import CategoryKey
-from client.epcis.drafts import Draft, drafts_of
-from client.epcis.duplicates import missing_among
-from client.epcis.failures import EVENT_EXISTS, CaptureFailed, blaming, blaming_actions
-from client.epcis.ledger import VIEW_UNAVAILABLE, Ledger, Readers
-from client.epcis.outsiders import check_return, with_file
-from client.epcis.planning import PlannedEvent
 from client.event_capture import EVENTS_MAX, EventToCapture, add_event, event_key
 from client.redacted import Redacted
 
