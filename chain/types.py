@@ -33,7 +33,8 @@ PublicKey = Annotated[
 Signature = Annotated[bytes, Meta(min_length=SIGNATURE_BYTES, max_length=SIGNATURE_BYTES)]
 """One byte with the number of the signing key's suite, then the signature."""
 
-MemberId = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,31}\Z")]
+MEMBER_ID_PATTERN: Final = "[a-z][a-z0-9-]{0,31}"
+MemberId = Annotated[str, Meta(pattern=rf"^{MEMBER_ID_PATTERN}\Z")]
 """The ID of a member organization. It is ASCII, so validation needs no Unicode tables."""
 
 ChainId = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,47}\Z")]

@@ -18,7 +18,7 @@ from client.wallets.key_replacement import activate_pending_keys
 from client.wallets.wallet import Wallet
 from gateway.core.contents import Contents
 from gateway.core.errors import Unavailable
-from gateway.core.turns import Turns
+from gateway.core.locks import TimedSemaphore
 from ledger import queries
 from ledger.access.decision import Actor, is_suspended
 from ledger.actions import Action
@@ -104,7 +104,7 @@ class Chain:
         """The account whose storage quota the gateway's attachments use until they are
         committed."""
         self.network = Network(backend.genesis.chain_id, backend.genesis.hash)
-        self._large = Turns(LARGE_PENDING_MAX)
+        self._large = TimedSemaphore(LARGE_PENDING_MAX)
 
         store = backend.store
         self.state = store.state

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
-from gateway.core.turns import Turns
+from gateway.core.locks import TimedSemaphore
 from gateway.database import DatabaseProblem
 from node.workers import ThreadWorkers
 
@@ -25,12 +25,12 @@ class FairExecutor:
 
     def __init__(self) -> None:
         self._workers = ThreadWorkers(THREADS)
-        self._slots = WeakValueDictionary[bytes, Turns]()
+        self._slots = WeakValueDictionary[bytes, TimedSemaphore]()
         self._closed = False
 
     async def run(self, caller: bytes, work: Callable[[], T], share: int = CALLER_THREADS_MAX) -> T:
         """Runs `work` in a thread, using at most `share` threads for `caller` at a time."""
-        slots = self._slots.setdefault(caller, Turns(share))
+        slots = self._slots.setdefault(caller, TimedSemaphore(share))
         await slots.acquire()
 
         def release(done: asyncio.Task[T]) -> None:

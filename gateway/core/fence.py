@@ -12,7 +12,7 @@ from chain.errors import InvalidMessage, Rejected
 from client.builder import BuiltTransaction
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.index_status import IndexStatus
-from gateway.core.turns import Turns
+from gateway.core.locks import TimedSemaphore
 from ledger import queries
 from ledger.schema.consortium import TOKEN_BYTES, GatewayFence
 from ledger.state import decoded
@@ -43,7 +43,7 @@ class Fence:
     def __init__(self, chain: Chain, index_status: IndexStatus) -> None:
         self._chain = chain
         self._index_status = index_status
-        self._replacing = Turns()
+        self._replacing = TimedSemaphore()
         self._prefix = chain.random(_PREFIX_BYTES)
         """Starts every token of this process, which thus recognizes one that is committed late."""
         self._has_held_token = False

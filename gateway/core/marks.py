@@ -11,7 +11,7 @@ VALUE_BYTES: Final = MARK_BYTES // 2
 _SALT_BYTES: Final = 8
 
 
-class Marks:
+class ChainMarks:
     """Writes and reads the `gateway.mark` actions of one purpose, which has its own `key`. Without
     the key, all marks look random."""
 

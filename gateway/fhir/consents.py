@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from datetime import UTC, tzinfo
 from typing import Final, cast, get_args
 
+from chain.types import MEMBER_ID_PATTERN
 from client.builder import Provision
 from client.fhir_json import Value
 from gateway.fhir.identity import (
@@ -52,7 +53,6 @@ SCOPE: Final = "http://terminology.hl7.org/CodeSystem/consentscope"
 _PRIVACY: Final = "patient-privacy"
 _LOINC: Final = "http://loinc.org"
 _DIRECTIVES: Final = {"OPTIN": "permit", "OPTOUT": "deny"}
-_MEMBER_ID: Final = re.compile(r"[a-z][a-z0-9-]{0,31}\Z")
 _CATEGORY: Final = re.compile(r"[0-9a-f]{32}\Z")
 
 _ACCEPTED: Final = frozenset(
@@ -402,7 +402,7 @@ def _scope(purposes: tuple[Purpose, ...], categories: tuple[bytes, ...]) -> Reso
 
 def _party(identifier: Resource) -> bytes | None:
     system, value = _text(identifier, "system"), _text(identifier, "value")
-    if system == MEMBER and value is not None and _MEMBER_ID.match(value):
+    if system == MEMBER and value is not None and re.fullmatch(MEMBER_ID_PATTERN, value):
         return organization_owner(value)
     if system == PRINCIPAL and value is not None:
         return to_pseudonym(value)

@@ -22,7 +22,7 @@ from client.redacted import Redacted
 from client.supply.recall_records import MESSAGE_ID_BYTES, RejectedMessage
 from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
-from gateway.core.marks import Marks
+from gateway.core.marks import ChainMarks
 from gateway.core.retry import run_with_retries
 from gateway.database import Derived, Primary
 from gateway.database.encrypted_map import EncryptedMap
@@ -134,7 +134,7 @@ class Inbox:
         self._labels = EncryptedMap(self._database, "rejections")
         """Each entry's block height, sender and label, separated by spaces."""
         self._key = vault.derive_for_ids(b"reject terms")
-        self.marks = Marks(chain, vault.derive_for_ids(b"reject marks"))
+        self.marks = ChainMarks(chain, vault.derive_for_ids(b"reject marks"))
         self._highest_number = 0
         self.cleared_recalls: dict[int, int] = {}
         """For each recall's search that has found nothing, the `last_number` at that time."""

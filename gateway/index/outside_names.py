@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, TypeVar
 from chain.types import DAY_MS
 from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.core.marks import Marks
+from gateway.core.marks import ChainMarks
 from gateway.database import Primary
 from gateway.database.errors import DamagedRow
 from gateway.fhir.demographics import Demographics, format_number, issued_by
@@ -143,7 +143,7 @@ class OutsideNames(BlockConsumer):
         self._database = vault.database
         self._database.declare(SCHEMA)
         self._key = vault.derive_for_ids(b"own ids")
-        self._marks = Marks(chain, vault.derive_for_ids(b"erased names"))
+        self._marks = ChainMarks(chain, vault.derive_for_ids(b"erased names"))
 
     # Names in use.
 

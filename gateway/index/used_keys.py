@@ -10,8 +10,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final, NamedTuple
 
 from gateway.core.chain import Chain
-from gateway.core.marks import VALUE_BYTES, Marks
-from gateway.core.turns import Claims
+from gateway.core.locks import KeyedLocks
+from gateway.core.marks import VALUE_BYTES, ChainMarks
 from gateway.database import Primary
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.keys.vault import Vault
@@ -47,8 +47,8 @@ class UsedKeys:
         self._chain, self._database = chain, vault.database
         self._database.declare(SCHEMA)
         self._secret = vault.derive_for_ids(b"used keys")
-        self.marks = Marks(chain, vault.derive_for_ids(b"key marks"))
-        self._claims = Claims()
+        self.marks = ChainMarks(chain, vault.derive_for_ids(b"key marks"))
+        self._claims = KeyedLocks()
 
     def use(self, caller: bytes, key: str, request: bytes, entry: int | None = None) -> KeyUse:
         """Describes a write of `request` with the `caller`'s `key`. `entry` is the position of the

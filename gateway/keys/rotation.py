@@ -35,7 +35,7 @@ from client.crypto.sealing import seal
 from client.errors import Tampered
 from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.core.turns import Turns
+from gateway.core.locks import TimedSemaphore
 from gateway.keys.expiry import ConsentExpiry
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (
@@ -96,7 +96,7 @@ class KeyRotator(BlockConsumer):
     def __init__(self, chain: Chain, vault: Vault, keyring: Keyring) -> None:
         self._chain = chain
         self._keyring = keyring
-        self._rotating = Turns()
+        self._rotating = TimedSemaphore()
         self.expiry = ConsentExpiry(chain, vault.database, self.rotate)
         """A second block consumer, which triggers rotations when consents expire."""
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from msgspec import structs
 
 from gateway.core.chain import Chain
-from gateway.core.turns import Claims
+from gateway.core.locks import KeyedLocks
 from gateway.fhir.demographics import (
     DETAILS,
     Demographics,
@@ -61,7 +61,7 @@ class KnownPatients:
         self._chain = chain
         self._persons = persons
         self._systems = frozenset(systems)
-        self._claims = Claims()
+        self._claims = KeyedLocks()
 
     def claimed(self, people: Iterable[Demographics]) -> AbstractAsyncContextManager[None]:
         """Returns a context manager that locks the patient numbers of `people` while they are

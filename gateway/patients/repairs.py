@@ -24,7 +24,7 @@ from gateway.core.chain import Chain, NoQuorum
 from gateway.core.contents import WHOLE_BYTES_MAX
 from gateway.core.errors import Denied, TooLarge, Unavailable
 from gateway.core.follower import FollowedBlock
-from gateway.core.turns import Turns
+from gateway.core.locks import TimedSemaphore
 from gateway.fhir.demographics import proof_of, unproven
 from gateway.fhir.identity import instant
 from gateway.fhir.separation import (
@@ -160,8 +160,8 @@ class PatientRepairs:
         self._reader = reader
         self._writer = writer
         self._type_of = type_of
-        self._proposing = Turns()
-        self._moving = Turns()
+        self._proposing = TimedSemaphore()
+        self._moving = TimedSemaphore()
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes | None, token: bytes) -> bytes:
         """Proposes to merge `patient` into `into`, and returns the ID of the identity change.

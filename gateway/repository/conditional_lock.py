@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager
 from typing import Final
 
-from gateway.core.turns import Turns, awaiting_turn
+from gateway.core.locks import TimedSemaphore, awaiting_turn
 from gateway.fhir.planning import Lookup, Step
 from gateway.fhir.search.query import decode_pairs
 
@@ -20,7 +20,7 @@ class ConditionalLock:
     holds up only the writes that search for a topic that it changes."""
 
     def __init__(self) -> None:
-        self._lock = Turns()
+        self._lock = TimedSemaphore()
         self._aside: dict[asyncio.Event, set[Topic]] = {}
 
     @asynccontextmanager

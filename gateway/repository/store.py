@@ -9,8 +9,8 @@ from gateway.core.chain import Chain
 from gateway.core.fair_executor import FairExecutor
 from gateway.core.fence import Fence
 from gateway.core.index_status import IndexStatus
-from gateway.core.seeds import UNFINISHED_MAX, Seeds
-from gateway.core.turns import Claims
+from gateway.core.locks import KeyedLocks
+from gateway.core.retry_secrets import UNFINISHED_MAX, RetrySecrets
 from gateway.fhir.categories import CategoryRules
 from gateway.index.inbox import Inbox
 from gateway.index.outside_names import OutsideNames
@@ -60,18 +60,18 @@ class ResourceStore:
     search_executor: FairExecutor
     time_zone: tzinfo
     category_rules: CategoryRules
-    seeds: Seeds
+    retry_secrets: RetrySecrets
     users: NamedUsers
     uploads: FairTable[bytes, bytes, Upload] = field(
         default_factory=lambda: FairTable(UNFINISHED_MAX)
     )
     """The raw Binaries whose write is unfinished, by caller and record ID."""
     conditional: ConditionalLock = field(default_factory=ConditionalLock)
-    claims: Claims = field(default_factory=Claims)
+    locks: KeyedLocks = field(default_factory=KeyedLocks)
     """The locks on the client-assigned ids that are being created."""
 
     def forget_unfinished_writes(self) -> None:
         """Drops the secrets of all unfinished writes, because one may have been committed and then
         erased. A retry is still stored once, but its content is copied again. Thread-safe."""
-        self.seeds = Seeds(self.chain.random)
+        self.retry_secrets = RetrySecrets(self.chain.random)
         self.uploads = FairTable(UNFINISHED_MAX)

@@ -154,10 +154,10 @@ class Transaction:
             if self._key_use is not None:
                 await hold(store.used_keys.claimed(self._key_use))
             if self._repeat is not None:
-                await hold(store.claims.claimed([self._repeat]))
+                await hold(store.locks.claimed([self._repeat]))
                 caller = self._context.requester.principal
-                self._seed = held.enter_context(store.seeds.attempt(caller, self._repeat))
-            await hold(store.claims.claimed([*naming.with_aliases(self._names), *self._note_locks]))
+                self._seed = held.enter_context(store.retry_secrets.attempt(caller, self._repeat))
+            await hold(store.locks.claimed([*naming.with_aliases(self._names), *self._note_locks]))
             await hold(store.known_patients.claimed(self._patients.people))
             if self._conditions:  # This lock comes last, so its holder waits for no other.
                 self._step_aside = await hold(store.conditional.held(self._searched))

@@ -32,7 +32,7 @@ from client.epcis.document import EVENTS_MAX
 from client.epcis.faults import Fault, InvalidDocument
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.retry import backoff, run_with_retries
-from gateway.core.seeds import Seeds
+from gateway.core.retry_secrets import RetrySecrets
 from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.jobs import JOB_ID_BYTES, Behaviour, Job, JobError, JobStore
@@ -85,7 +85,7 @@ class Captures:
         self._events = events
         self._storage = storage
         self._inbox = inbox
-        self._seeds = Seeds(chain.random)
+        self._retry_secrets = RetrySecrets(chain.random)
         self._caller_locks: dict[bytes, asyncio.Lock] = {}
         self._queue: asyncio.Queue[Job] = asyncio.Queue()
         self._quota = FairBudget(RUNNING_BYTES_MAX)
@@ -270,12 +270,12 @@ class Captures:
         await self._inbox.add({self._inbox.id_of(job.id): dropped})
 
     async def _submit(self, events: Sequence[PlannedEvent]) -> Submission:
-        with self._seeds.attempt(self._chain.owner, events[0].id.encode()) as seed:
+        with self._retry_secrets.attempt(self._chain.owner, events[0].id.encode()) as seed:
             return await capture_events(self._ledger.with_seed(seed), events)
 
     async def _submit_accepted(self, events: Sequence[PlannedEvent]) -> Submission:
         try:
-            with self._seeds.attempt(self._chain.owner, events[0].id.encode()) as seed:
+            with self._retry_secrets.attempt(self._chain.owner, events[0].id.encode()) as seed:
                 return await capture_accepted(self._ledger.with_seed(seed), events)
         except NoQuorum, Busy:
             raise

@@ -7,7 +7,7 @@ from typing import Final
 
 from client.fhir_json import Value, canonical
 from gateway.core.chain import Chain
-from gateway.core.turns import Turns
+from gateway.core.locks import TimedSemaphore
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.model.query import Query, QueryContext, from_document
 from gateway.epcis.problem import EpcisProblem, not_found
@@ -31,7 +31,7 @@ class Queries:
         self._chain = chain
         self._storage = storage
         self._queries: dict[str, NamedQuery] = {}
-        self._changing = Turns()
+        self._changing = TimedSemaphore()
         self.has_damaged = False
         """Whether a stored query could not be loaded."""
 

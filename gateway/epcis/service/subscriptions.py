@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from chain.types import MILLISECONDS_MAX
 from client.fhir_json import Number, Value, canonical
 from gateway.core.chain import Chain
+from gateway.core.locks import TimedSemaphore
 from gateway.core.retry import run_with_retries
-from gateway.core.turns import Turns
 from gateway.core.webhooks import RETRY_S_MAX, DeliveryError, Fault, Terms, Webhooks, check_target
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.model.documents import EpcFormat, ResultEvent, instant, query_document
@@ -84,7 +84,7 @@ class Subscriptions:
         self._hosts = hosts
         self._indexer = indexer
         self._subscriptions: dict[bytes, Subscription] = {}
-        self._changing = Turns()
+        self._changing = TimedSemaphore()
         self.webhooks = Webhooks(chain.clock, hosts, TERMS)
         self._tasks: dict[bytes, asyncio.Task[None]] = {}
         self._queue: asyncio.Queue[bytes] = asyncio.Queue()

@@ -14,8 +14,8 @@ from client.epcis_reading import compare
 from client.event_capture import Visibility
 from gateway.core.chain import Chain
 from gateway.core.fair_executor import FairExecutor
+from gateway.core.locks import TimedSemaphore
 from gateway.core.retry import RETRY_S_MAX
-from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.service.captures import Captures
 from gateway.epcis.service.event_documents import EventDocuments
@@ -107,7 +107,7 @@ class Supply:
             EncryptedMap(database, SUBSCRIPTIONS_NAMESPACE),
             hosts=settings.hosts,
         )
-        self._loading = Turns()
+        self._loading = TimedSemaphore()
         self._loaded = False
 
     async def load(self) -> None:

@@ -6,8 +6,8 @@ from functools import partial
 from typing import Final
 
 from gateway.core.failures import Failures
+from gateway.core.locks import TimedSemaphore
 from gateway.core.retry import RETRY_S_MAX, run_with_retries
-from gateway.core.turns import Turns
 from gateway.core.webhooks import Webhooks
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.fhir.names import Resource
@@ -41,7 +41,7 @@ class FhirSubscriptions:
         self.webhooks = Webhooks(store.chain.clock, hosts, TERMS)
         self._notifiers: dict[bytes, Notifier] = {}
         self._new: asyncio.Queue[Notifier] = asyncio.Queue()
-        self._changing = Turns()
+        self._changing = TimedSemaphore()
         self._is_loaded = False
 
     def __len__(self) -> int:

@@ -7,6 +7,7 @@ from typing import Final, Literal, TypeAlias
 
 from chain.errors import InvalidMessage
 from chain.transaction import BODY, SIGNED
+from chain.types import MEMBER_ID_PATTERN
 from client.supply.scanned import scan
 from ledger import queries
 from ledger.actions import decode_action
@@ -43,7 +44,7 @@ CLASS: Final = named(
     "class", partial(parse_name, of_class=True), f"a lot or product: {FORMS}", "path"
 )
 GOODS: Final = named("class", parse_name, f"any goods: {FORMS}", "path")
-MEMBER: Final = matching("[a-z0-9][a-z0-9-]{0,63}")
+MEMBER: Final = matching(MEMBER_ID_PATTERN)
 ORGANIZATION: Final = named("organization", MEMBER, "an organization; defaults to the caller's")
 
 

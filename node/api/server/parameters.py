@@ -10,11 +10,11 @@ from typing import Any, Final, Literal
 
 from aiohttp import web
 
+from chain.types import MEMBER_ID_PATTERN
 from node.api.server.limits import QUERY_TEXT_MAX, RECORDS_PAGE_MAX, STATE_KEY_BYTES_MAX
 from node.api.server.problems import Problem
 
 _DECIMAL: Final = "(0|[1-9][0-9]{0,18})"
-_MEMBER: Final = "[a-z][a-z0-9-]{0,31}"
 Location = Literal["path", "query"]
 
 
@@ -146,8 +146,8 @@ PATIENT: Final = identifier("owner", 16, "a patient's ID, or an organization's o
 MEMBER: Final = Parameter(
     "member",
     "path",
-    matching(_MEMBER),
-    {"type": "string", "pattern": f"^{_MEMBER}$"},
+    matching(MEMBER_ID_PATTERN),
+    {"type": "string", "pattern": f"^{MEMBER_ID_PATTERN}$"},
     "the organization's ID",
 )
 HEIGHT: Final = replace(number("height", 0, 2**63 - 1, "a block's height"), location="path")

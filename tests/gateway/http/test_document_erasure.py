@@ -121,10 +121,10 @@ async def test_drops_the_secrets_of_unfinished_writes(
         with monkeypatch.context() as outage:
             outage.setattr(store.chain, "send", time_out)
             await harness.a.ask("POST", path, **request)
-    assert (len(store.seeds._unfinished), len(store.uploads)) == (1, 1)
+    assert (len(store.retry_secrets._unfinished), len(store.uploads)) == (1, 1)
     await erase(harness, patient)
     await harness.settled()
-    assert (len(store.seeds._unfinished), len(store.uploads)) == (0, 0)
+    assert (len(store.retry_secrets._unfinished), len(store.uploads)) == (0, 0)
 
 
 @pytest.mark.parametrize("base", ["", "https://elsewhere.example/"])

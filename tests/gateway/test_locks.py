@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from gateway.core import turns
+from gateway.core import locks
 from gateway.fhir.demographics import demographics_of
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import patient, served
@@ -24,7 +24,7 @@ async def test_requests_give_up_behind_one_that_does_not_finish(
             gateway.known_patients.claimed([demographics_of(liz, 0)]),
         ):
             with monkeypatch.context() as patch:
-                patch.setattr(turns, "TURN_S_MAX", 0.01)
+                patch.setattr(locks, "TURN_S_MAX", 0.01)
                 async with held, asyncio.timeout(TIMEOUT_S):
                     reply = await harness.a.post("/Patient", liz, headers=condition)
             assert (reply.status, reply.reason) == (503, "gateway.busy")
@@ -33,5 +33,5 @@ async def test_requests_give_up_behind_one_that_does_not_finish(
 
 def test_gateway_has_no_shared_lock_without_a_time_limit() -> None:
     unlimited = re.compile(r"self\.\w+ = asyncio\.(Lock|Semaphore)\b")
-    sources = Path(turns.__file__).parent.rglob("*.py")
+    sources = Path(locks.__file__).parent.rglob("*.py")
     assert [str(each) for each in sources if unlimited.search(each.read_text())] == []

@@ -1,4 +1,4 @@
-"""Time limits for waiting behind other requests.
+"""Locks and semaphores with a time limit for waiting behind other requests.
 
 Each holder of a lock finishes within its own deadline. Without a limit on waiting, the last of a
 hundred waiters could still wait a hundred times that long.
@@ -25,7 +25,7 @@ async def awaiting_turn() -> AsyncIterator[None]:
         raise Busy("gateway.busy", "the gateway is still working on earlier requests") from None
 
 
-class Turns(asyncio.Semaphore):
+class TimedSemaphore(asyncio.Semaphore):
     """A semaphore that raises `Busy` if a request waits too long to acquire it."""
 
     async def acquire(self) -> Literal[True]:
@@ -33,7 +33,7 @@ class Turns(asyncio.Semaphore):
             return await super().acquire()
 
 
-class Claims:
+class KeyedLocks:
     """A set of locks, one for each value such as a patient number, so that only requests for the
     same value wait for each other."""
 

@@ -15,7 +15,7 @@ UNFINISHED_MAX: Final = 1_024
 _SEED_BYTES: Final = 32
 
 
-class Seeds:
+class RetrySecrets:
     """Keeps, in memory, the secrets from which unfinished writes derive their IDs and keys."""
 
     def __init__(self, random: Random) -> None:
