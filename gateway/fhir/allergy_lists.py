@@ -23,13 +23,16 @@ def denied_category(allergy: Resource) -> str | None:
     if "note" in allergy:  # It may name an exception.
         return None
     # The text decides, because it can qualify the code, as in "NKDA except penicillin".
-    names = [it.get("text") for _, it in objects_at(allergy, ("code",))]
+    names = [concept.get("text") for _, concept in objects_at(allergy, ("code",))]
     names += [
-        it.get("display") or it.get("code") for _, it in objects_at(allergy, ("code.coding",))
+        coding.get("display") or coding.get("code")
+        for _, coding in objects_at(allergy, ("code.coding",))
     ]
     name = str(next(filter(None, names), "")).lower().replace("-", " ")
     name = name.removesuffix("(situation)").strip(" .")
-    return next((it for it, pattern in _DENIALS.items() if re.fullmatch(pattern, name)), None)
+    return next(
+        (category for category, pattern in _DENIALS.items() if re.fullmatch(pattern, name)), None
+    )
 
 
 def is_active(allergy: Resource) -> bool:
@@ -39,8 +42,8 @@ def is_active(allergy: Resource) -> bool:
 def contradicted_categories(allergies: Iterable[Resource]) -> set[str]:
     """Returns the values of `denied_category` that an active one of `allergies` may contradict."""
     found: set[str] = set()
-    for each in allergies:
-        if is_active(each) and not denied_category(each):
-            categories = each.get("category")
+    for allergy in allergies:
+        if is_active(allergy) and not denied_category(allergy):
+            categories = allergy.get("category")
             found |= {_ANY, *(map(str, categories) if isinstance(categories, list) else _DENIALS)}
     return found

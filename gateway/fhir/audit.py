@@ -148,16 +148,17 @@ def _entities(entry: AccessEntry, type_of: TypeOf) -> tuple[Resource, ...]:
     kind, role = coding(_ENTITY_TYPE, "2", "System Object"), coding(_OBJECT_ROLE, "4")
     if entry.records:
         return tuple(
-            {"what": _record(each, type_of), "type": kind, "role": role} for each in entry.records
+            {"what": _record(record, type_of), "type": kind, "role": role}
+            for record in entry.records
         )
     return tuple(
         {
-            "what": {"identifier": {"system": CATEGORY, "value": each.category.hex()}},
+            "what": {"identifier": {"system": CATEGORY, "value": content.category.hex()}},
             "type": kind,
             "role": role,
-            "detail": [{"type": "author", "valueString": each.author.hex()}],
+            "detail": [{"type": "author", "valueString": content.author.hex()}],
         }
-        for each in entry.contents
+        for content in entry.contents
     )
 
 

@@ -56,7 +56,7 @@ class Request:
     @property
     def path(self) -> str:
         """The URL path relative to the base, such as `/Patient/1`, or `""` for the base itself."""
-        return "".join(f"/{each}" for each in (self.type, self.id, self.rest) if each)
+        return "".join(f"/{part}" for part in (self.type, self.id, self.rest) if part)
 
     @property
     def new_client_id(self) -> str | None:
@@ -190,11 +190,11 @@ def read_bundle(value: Resource) -> BundleRequest:
     if envelope_issues or not isinstance(entries, list):
         raise FhirProblem(400, *envelope_issues)
     names = {
-        str(each["fullUrl"]) for each in entries if isinstance(each, dict) and "fullUrl" in each
+        str(entry["fullUrl"]) for entry in entries if isinstance(entry, dict) and "fullUrl" in entry
     }
     scope = BundleScope(names)
     read = tuple(
-        _entry(each, index, value.get("meta"), scope) for index, each in enumerate(entries)
+        _entry(entry, index, value.get("meta"), scope) for index, entry in enumerate(entries)
     )
     if kind == "batch":
         return BundleRequest("batch", _without_repeats(read))
@@ -205,7 +205,11 @@ def read_bundle(value: Resource) -> BundleRequest:
 def response_bundle(kind: Kind, responses: Sequence[EntryResponse]) -> Resource:
     """Builds the response to a transaction or batch (`kind`), in request order (R4 §3.1.0.11.3)."""
     bundle: Resource = {"resourceType": "Bundle", "type": f"{kind}-response"}
-    return {**bundle, "entry": [each.document() for each in responses]} if responses else bundle
+    return (
+        {**bundle, "entry": [response.document() for response in responses]}
+        if responses
+        else bundle
+    )
 
 
 def location(resource_type: str, fhir_id: str, version: int) -> str:
@@ -221,9 +225,9 @@ def condition_in(text: str | None, resource_type: str) -> str | None:
 
 
 def _check_transaction(entries: Sequence[Entry]) -> None:
-    issues = [issue for each in entries if each.problem for issue in each.problem.issues]
+    issues = [issue for entry in entries if entry.problem for issue in entry.problem.issues]
     issues += _repeated_urls(entries)
-    statuses = {each.problem.status for each in entries if each.problem is not None}
+    statuses = {entry.problem.status for entry in entries if entry.problem is not None}
     error = problem_for(422 if statuses == {422} else 400, issues)
     if error is not None:
         raise error
@@ -233,26 +237,26 @@ def _without_repeats(entries: Sequence[Entry]) -> tuple[Entry, ...]:
     """Marks each batch entry that repeats an earlier fullUrl as invalid."""
     repeated = {issue.expression[0]: issue for issue in _repeated_urls(entries)}
     return tuple(
-        each
-        if each.problem is not None or f"{each.expression}.fullUrl" not in repeated
-        else replace(each, problem=FhirProblem(400, repeated[f"{each.expression}.fullUrl"]))
-        for each in entries
+        entry
+        if entry.problem is not None or f"{entry.expression}.fullUrl" not in repeated
+        else replace(entry, problem=FhirProblem(400, repeated[f"{entry.expression}.fullUrl"]))
+        for entry in entries
     )
 
 
 def _repeated_urls(entries: Sequence[Entry]) -> Iterator[Issue]:
     seen: set[str] = set()
-    for each in entries:
-        if each.full_url is None:
+    for entry in entries:
+        if entry.full_url is None:
             continue
-        if each.full_url in seen:
+        if entry.full_url in seen:
             yield Issue(
                 "duplicate",
                 "bundle.repeated_url",
                 "an earlier entry has the same fullUrl (bdl-7)",
-                (f"{each.expression}.fullUrl",),
+                (f"{entry.expression}.fullUrl",),
             )
-        seen.add(each.full_url)
+        seen.add(entry.full_url)
 
 
 def _entry(value: Value, index: int, bundle_meta: Value, scope: BundleScope) -> Entry:

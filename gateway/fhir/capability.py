@@ -99,7 +99,7 @@ def capability_statement(  # noqa: PLR0913 - one argument per fact about the nod
                     "description": "SMART Backend Services, and SMART App Launch for patients.",
                 },
                 "resource": [*resources, _SUBSCRIPTION],
-                "interaction": [{"code": each} for each in SYSTEM_INTERACTIONS],
+                "interaction": [{"code": code} for code in SYSTEM_INTERACTIONS],
                 "compartment": ["http://hl7.org/fhir/CompartmentDefinition/patient"],
             }
         ],
@@ -115,7 +115,7 @@ def _resource(
 ) -> Resource:
     found: Resource = {
         "type": name,
-        "interaction": [{"code": each} for each in support.interactions],
+        "interaction": [{"code": code} for code in support.interactions],
         "versioning": "versioned-update" if support.allows("update") else "versioned",
         "readHistory": support.allows("vread"),
         "updateCreate": support.allows("update"),
@@ -131,7 +131,9 @@ def _resource(
     if support.note:
         found["documentation"] = support.note
     if support.allows("search-type"):
-        found["searchParam"] = [{"name": each.name, "type": each.kind} for each in parameters]
+        found["searchParam"] = [
+            {"name": parameter.name, "type": parameter.kind} for parameter in parameters
+        ]
         found["searchInclude"] = list(includes)
         found["searchRevInclude"] = list(reverse_includes)
     return {key: value for key, value in found.items() if value != []}

@@ -83,9 +83,11 @@ def citations(resource: Resource) -> set[str]:
     }
 
 
-def is_same_plan(one: Resource, other: Resource) -> bool:
+def is_same_plan(first: Resource, second: Resource) -> bool:
     """Returns whether two CarePlans are equal, ignoring `id`, `meta` and the patient's response."""
-    plans = (without_ledger_extensions(each) | {"id": None, "meta": None} for each in (one, other))
+    plans = (
+        without_ledger_extensions(plan) | {"id": None, "meta": None} for plan in (first, second)
+    )
     return len(set(map(canonical, plans))) == 1
 
 
@@ -102,9 +104,9 @@ def without_ledger_extensions(resource: Resource) -> Resource:
     if not isinstance(found, list):
         return resource
     kept = [
-        each
-        for each in found
-        if not (isinstance(each, dict) and each.get("url") == EXTENSION + PLAN)
+        extension
+        for extension in found
+        if not (isinstance(extension, dict) and extension.get("url") == EXTENSION + PLAN)
     ]
     if len(kept) == len(found):
         return resource

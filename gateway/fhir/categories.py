@@ -85,9 +85,12 @@ def parts_of(content: bytes) -> dict[bytes, str]:
     """Returns {record id: resource type} for each Binary and Medication that the JSON `content`
     mentions. It searches the raw text, because a link can use any of the server's host names or be
     in a narrative. Returns nothing for a Provenance or AuditEvent, which merely reports on them."""
-    if any(f'"{each}"'.encode() in content for each in TRAILS):
+    if any(f'"{trail_type}"'.encode() in content for trail_type in TRAILS):
         with suppress(InvalidMessage):
-            if isinstance(it := parse(content), dict) and str(it.get("resourceType")) in TRAILS:
+            if (
+                isinstance(resource := parse(content), dict)
+                and str(resource.get("resourceType")) in TRAILS
+            ):
                 return {}
     return {bytes.fromhex(name.decode()): kind.decode() for kind, name in _PART.findall(content)}
 
@@ -127,11 +130,13 @@ def categories(
         step, owner = written[part], owner_of(part)
         context = list(_records(step.resource, "securityContext"))
         theirs = {
-            each: found[each] if each in found else stored.category(each)
-            for each in (*context, *users[part])
+            record: found[record] if record in found else stored.category(record)
+            for record in (*context, *users[part])
         }
-        followed = {theirs[each] for each in context or users[part] if owner_of(each) == owner}
-        if any(theirs[each] == restricted_category(owner_of(each)) for each in theirs):
+        followed = {
+            theirs[record] for record in context or users[part] if owner_of(record) == owner
+        }
+        if any(theirs[record] == restricted_category(owner_of(record)) for record in theirs):
             found[part] = restricted_category(owner)
         elif found[part] is not None:
             continue
@@ -155,7 +160,9 @@ def _with_trails(
 ) -> dict[bytes, bytes | None]:
     trails = {record: step for record, step in written.items() if step.type in TRAILS}
     while trails:  # One Provenance or AuditEvent may report on another.
-        chosen = {it: _trail_category(it, step, found, stored) for it, step in trails.items()}
+        chosen = {
+            record: _trail_category(record, step, found, stored) for record, step in trails.items()
+        }
         if chosen.items() <= found.items():
             break
         found |= chosen
@@ -170,14 +177,14 @@ def _trail_category(
     summary counts as the general category here, because its existence is no secret. `found` has the
     categories of this transaction's records, and `stored` looks up those of other records."""
     restricted, theirs = restricted_category(owner_of(record)), set[bytes | None]()
-    for each in (*_records(step.resource, "target"), *_records(step.resource, "entity.what")):
-        category = found[each] if each in found else stored.category(each)
-        if stored.is_organization(owner_of(each)):
+    for target in (*_records(step.resource, "target"), *_records(step.resource, "entity.what")):
+        category = found[target] if target in found else stored.category(target)
+        if stored.is_organization(owner_of(target)):
             continue
-        if category in {None, emergency_summary(owner_of(each))}:
+        if category in {None, emergency_summary(owner_of(target))}:
             theirs.add(None)
         else:
-            theirs.add(category if owner_of(each) == owner_of(record) else restricted)
+            theirs.add(category if owner_of(target) == owner_of(record) else restricted)
     if theirs <= {None}:
         return found[record]
     theirs |= {found[record]} - {None}
@@ -216,12 +223,12 @@ def _own_category(
 
 def _codes(resource: Resource | None) -> set[str]:
     codings = objects_at(resource or {}, _DRUG_CODINGS)
-    return {f"{each.get('system')}|{each.get('code')}" for _, each in codings}
+    return {f"{coding.get('system')}|{coding.get('code')}" for _, coding in codings}
 
 
 def _records(resource: Resource | None, element: str) -> Iterator[bytes]:
     """Yields the ids of the local non-Patient records that `element` of `resource` refers to."""
-    for _, each in objects_at(resource or {}, (element,)):
-        local = relative(str(each.get("reference")))
+    for _, reference in objects_at(resource or {}, (element,)):
+        local = relative(str(reference.get("reference")))
         if local is not None and local[0] != "Patient" and (record := to_record(local[1])):
             yield record

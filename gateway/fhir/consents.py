@@ -256,8 +256,8 @@ class _ConsentReader:
 
     def _policy(self) -> None:
         policies = self._resource.get("policy")
-        for index, each in enumerate(policies if isinstance(policies, list) else []):
-            if each != {"uri": LEDGER_POLICY}:
+        for index, policy in enumerate(policies if isinstance(policies, list) else []):
+            if policy != {"uri": LEDGER_POLICY}:
                 self.add_issue(f"Consent.policy[{index}]", f"expected the uri {LEDGER_POLICY}")
         rule = self._resource.get("policyRule")
         if rule is None:
@@ -324,8 +324,8 @@ class _ConsentReader:
         if start_ms is not None and start_ms == start_of({"start": "1970"}, self._zone):
             # Many systems use this date for "always". East of Greenwich it starts before time 0.
             start_ms = max(start_ms, 0)
-        for bound, each in (("start", start_ms), ("end", end_ms)):
-            if each is not None and not 0 <= each < FOREVER_MS:
+        for bound, time_ms in (("start", start_ms), ("end", end_ms)):
+            if time_ms is not None and not 0 <= time_ms < FOREVER_MS:
                 self.add_issue(
                     f"Consent.provision.{name}.{bound}", "expected a year from 1970 to 9999"
                 )
@@ -364,8 +364,8 @@ class _ConsentReader:
     def _codes(self, name: str) -> list[tuple[str | None, str | None]]:
         values = self.terms.get(name)
         return [
-            (_text(each, "system"), _text(each, "code"))
-            for each in (values if isinstance(values, list) else [])
+            (_text(sent_coding, "system"), _text(sent_coding, "code"))
+            for sent_coding in (values if isinstance(values, list) else [])
         ]
 
 
@@ -394,9 +394,9 @@ def _actor(party: Party) -> Resource:
 def _scope(purposes: tuple[Purpose, ...], categories: tuple[bytes, ...]) -> Resource:
     found: Resource = {}
     if purposes:
-        found["purpose"] = [coding(ACT_REASON, each) for each in purposes]
+        found["purpose"] = [coding(ACT_REASON, purpose) for purpose in purposes]
     if categories:
-        found["securityLabel"] = [coding(CATEGORY, each.hex()) for each in categories]
+        found["securityLabel"] = [coding(CATEGORY, category.hex()) for category in categories]
     return found
 
 
@@ -412,7 +412,8 @@ def _party(identifier: Resource) -> bytes | None:
 def _has_code(value: Value, system: str, codes: set[str]) -> bool:
     codings = value.get("coding") if isinstance(value, dict) else None
     return isinstance(codings, list) and any(
-        _text(each, "system") == system and _text(each, "code") in codes for each in codings
+        _text(candidate, "system") == system and _text(candidate, "code") in codes
+        for candidate in codings
     )
 
 

@@ -28,13 +28,13 @@ def is_current(resource: Resource, now_ms: int) -> bool:
 def statuses(resource: Resource) -> set[str]:
     """Returns the codes of a resource's status, clinical status and verification status."""
     codings = objects_at(resource, ("clinicalStatus.coding", "verificationStatus.coding"))
-    codes = [resource.get("status"), *(each.get("code") for _, each in codings)]
-    return {each for each in codes if isinstance(each, str)}
+    codes = [resource.get("status"), *(coding.get("code") for _, coding in codings)]
+    return {code for code in codes if isinstance(code, str)}
 
 
 def dosages(resource: Resource) -> list[Resource]:
     """Returns the Dosages of a prescription or a medication statement."""
-    return [each for _, each in objects_at(resource, ("dosageInstruction", "dosage"))]
+    return [dosage for _, dosage in objects_at(resource, ("dosageInstruction", "dosage"))]
 
 
 def _has_ended(resource: Resource, now_ms: int) -> bool:
@@ -43,8 +43,8 @@ def _has_ended(resource: Resource, now_ms: int) -> bool:
         return False
     if (end_ms := _end_ms(resource, "effectivePeriod", "timingPeriod")) is not None:
         return end_ms <= now_ms
-    ends = [_end_ms(each, "timing.repeat.boundsPeriod") for each in dosages(resource)]
-    return bool(ends) and all(each is not None and each <= now_ms for each in ends)
+    ends = [_end_ms(dosage, "timing.repeat.boundsPeriod") for dosage in dosages(resource)]
+    return bool(ends) and all(end_ms is not None and end_ms <= now_ms for end_ms in ends)
 
 
 def _end_ms(element: Resource, *paths: str) -> int | None:

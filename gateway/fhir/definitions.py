@@ -48,24 +48,24 @@ class Definition(Struct, frozen=True, dict=True):
 
     @cached_property
     def elements(self) -> Mapping[str, Element]:
-        return {each.name: each for each in self.members}
+        return {member.name: member for member in self.members}
 
     @cached_property
     def fields(self) -> Mapping[str, Element]:
         """The element for each name that the type allows in JSON."""
-        return {name: each for each in self.members for name in each.fields}
+        return {name: member for member in self.members for name in member.fields}
 
     @cached_property
     def required(self) -> tuple[Element, ...]:
-        return tuple(each for each in self.members if each.required)
+        return tuple(member for member in self.members if member.required)
 
     @cached_property
     def choices(self) -> Mapping[str, set[str]]:
         """The JSON names of the alternatives of each choice element, such as value[x]."""
         found: dict[str, set[str]] = {}
-        for each in self.members:
-            if each.choice is not None:
-                found.setdefault(each.choice, set()).update(each.fields)
+        for member in self.members:
+            if member.choice is not None:
+                found.setdefault(member.choice, set()).update(member.fields)
         return found
 
 
@@ -89,9 +89,9 @@ def objects_in(
     elements = type_definition(str(value["resourceType"]) if kind == "Resource" else kind).elements
     for name in value:
         if (element := elements.get(name.removeprefix("_"))) is not None:
-            for place, each in objects_at(value, (name,)):
-                yield (here := f"{path}.{place}"), each, element
-                yield from objects_in(each, here, "Element" if element.primitive else element.kind)
+            for place, child in objects_at(value, (name,)):
+                yield (here := f"{path}.{place}"), child, element
+                yield from objects_in(child, here, "Element" if element.primitive else element.kind)
 
 
 @cache

@@ -81,7 +81,7 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
         _text(resource.get("birthDate"))[:10],
         sex if sex in _SEXES else "",
         _names(resource, "given")[:NAMES_MAX],
-        tuple(sorted({_CHOICES.get(each, each) for each in resource} - _BOOKKEEPING)),
+        tuple(sorted({_CHOICES.get(name, name) for name in resource} - _BOOKKEEPING)),
         _givens_by_name(resource),
     )
 
@@ -97,20 +97,20 @@ def _givens_by_name(patient: dict[str, Value]) -> tuple[tuple[str, ...], ...]:
 
 def excess(patient: dict[str, Value], at_ms: int) -> str | None:
     """Describes what `patient` has too many of to fit into its demographics, if anything."""
-    if any(len(each) > NUMBERS_MAX for each in _numbers(patient, at_ms)):
+    if any(len(numbers) > NUMBERS_MAX for numbers in _numbers(patient, at_ms)):
         return f"more than {NUMBERS_MAX} current or former identifiers"
-    if any(len(_names(patient, each)) > NAMES_MAX for each in ("family", "given")):
+    if any(len(_names(patient, part)) > NAMES_MAX for part in ("family", "given")):
         return f"more than {NAMES_MAX} different family or given names"
     return None
 
 
-def contradictions(one: Demographics, *others: Demographics) -> tuple[str, ...]:
-    """Returns the details, such as `birthDate`, in which the person `one` differs from a second
+def contradictions(person: Demographics, *others: Demographics) -> tuple[str, ...]:
+    """Returns the details, such as `birthDate`, in which `person` differs from a second
     person. Further arguments describe that second person, and each may be incomplete."""
 
     def differs(detail: str) -> bool:
-        ours = one.values(detail)
-        theirs = [value for each in others for value in each.values(detail)]
+        ours = person.values(detail)
+        theirs = [value for other in others for value in other.values(detail)]
         agrees = _implies(detail, ours, theirs) or _implies(detail, theirs, ours)
         return bool(ours and theirs) and not agrees
 
@@ -133,7 +133,7 @@ def losses(current: Demographics, new: Demographics) -> tuple[str, ...]:
     return tuple(
         detail
         for detail in DETAILS
-        if not all(_implies(detail, new.values(detail), (it,)) for it in current.values(detail))
+        if not all(_implies(detail, new.values(detail), (held,)) for held in current.values(detail))
     )
 
 
@@ -213,20 +213,20 @@ def proof_of(resource: dict[str, Value]) -> tuple[frozenset[tuple[str, str]], st
     """Returns the details by which Patients from two hospitals are compared: the set of normalized
     (family, given) names that have both parts, and the full birth date or `""`."""
     names = set()
-    for each in _objects(resource.get("name")):
-        given = each.get("given")
+    for human_name in _objects(resource.get("name")):
+        given = human_name.get("given")
         words = "".join(map(_text, given)) if isinstance(given, list) else ""
-        names.add((_letters(_text(each.get("family"))), _letters(words)))
+        names.add((_letters(_text(human_name.get("family"))), _letters(words)))
     born = _text(resource.get("birthDate"))
     return frozenset(filter(all, names)), born if len(born) == len("1970-01-01") else ""
 
 
-def unproven(one: dict[str, Value], other: dict[str, Value], at_ms: int) -> tuple[str, ...]:
+def unproven(patient: dict[str, Value], other: dict[str, Value], at_ms: int) -> tuple[str, ...]:
     """Returns the elements, such as `birthDate`, that prevent two hospitals' Patients from being
     accepted as the same person at `at_ms`. Hospitals share no patient number, so besides having no
     contradiction, both Patients must have the same full name and birth date."""
-    (names, born), (other_names, other_born) = proof_of(one), proof_of(other)
-    first, second = demographics_of(one, at_ms), demographics_of(other, at_ms)
+    (names, born), (other_names, other_born) = proof_of(patient), proof_of(other)
+    first, second = demographics_of(patient, at_ms), demographics_of(other, at_ms)
     found = set(contradictions(first, second) if first and second else ())
     if names.isdisjoint(other_names):
         found.add("name")
@@ -237,7 +237,7 @@ def unproven(one: dict[str, Value], other: dict[str, Value], at_ms: int) -> tupl
 
 def issued_by(numbers: Iterable[str], systems: Collection[str]) -> frozenset[str]:
     """Returns the patient numbers whose issuer is one of the identifier `systems`."""
-    return frozenset(each for each in numbers if each.rpartition("|")[0] in systems)
+    return frozenset(number for number in numbers if number.rpartition("|")[0] in systems)
 
 
 def identity_conflicts(
@@ -270,10 +270,10 @@ def _numbers(patient: dict[str, Value], at_ms: int) -> tuple[tuple[str, ...], tu
     today = instant(at_ms)[:10]
     valid: dict[str, None] = {}
     former: dict[str, None] = {}
-    for each in _objects(patient.get("identifier")):
-        number = _number(each)
+    for identifier in _objects(patient.get("identifier")):
+        number = _number(identifier)
         if number is not None:
-            (valid if _is_valid(each, today) else former)[number] = None
+            (valid if _is_valid(identifier, today) else former)[number] = None
     return tuple(valid), tuple(former)
 
 
@@ -311,8 +311,8 @@ def _assigner(reference: Value) -> str:
 def _is_number_of_patient(kind: Value) -> bool:
     codings = _objects(kind.get("coding") if isinstance(kind, dict) else None)
     return any(
-        each.get("system") == _NUMBER_TYPE_SYSTEM and each.get("code") in _NUMBER_TYPES
-        for each in codings
+        coding.get("system") == _NUMBER_TYPE_SYSTEM and coding.get("code") in _NUMBER_TYPES
+        for coding in codings
     )
 
 
@@ -327,8 +327,8 @@ def _is_valid(identifier: dict[str, Value], today: str) -> bool:
 
 def _names(patient: dict[str, Value], part: str) -> tuple[str, ...]:
     """Returns the distinct family or given names of `patient`, reduced to their letters."""
-    parts = (each.get(part) for each in _objects(patient.get("name")))
-    written = (name for each in parts for name in (each if isinstance(each, list) else (each,)))
+    parts = (human_name.get(part) for human_name in _objects(patient.get("name")))
+    written = (name for names in parts for name in (names if isinstance(names, list) else (names,)))
     letters = (_comparable(_text(name)) for name in written)
     return tuple(dict.fromkeys(filter(None, letters)))
 
@@ -349,9 +349,9 @@ def _letters(name: str) -> str:
 
 
 def _objects(value: Value) -> Iterator[dict[str, Value]]:
-    for each in value if isinstance(value, list) else ():
-        if isinstance(each, dict):
-            yield each
+    for member in value if isinstance(value, list) else ():
+        if isinstance(member, dict):
+            yield member
 
 
 def _text(value: Value) -> str:

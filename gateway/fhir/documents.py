@@ -31,7 +31,7 @@ def subject_of(
         text, fix = "only documents are stored", "post a transaction or batch to the base URL"
         raise problem(400, "bundle.unsupported_type", text, f"{where}.type", fix=fix)
     objects, target = list(objects_in(bundle, where)), _resolver(bundle)
-    resources = [each for _, each, element in objects if element.kind == "Resource"]
+    resources = [inner for _, inner, element in objects if element.kind == "Resource"]
     subject = dict(objects_at(bundle, ("entry.resource.subject",))).get(_SUBJECT, {})
     own = target(subject)
     is_patient = isinstance(own, dict) and own["resourceType"] == "Patient"
@@ -40,22 +40,26 @@ def subject_of(
         fix = "include the Patient, with a patient number, and make it the subject"
         raise problem(400, "bundle.no_patient", text, f"{where}.{_SUBJECT}", fix=fix)
     patient = own if isinstance(own, dict) else {}
-    roles = {id(it): is_subject for each in resources for _, it, is_subject in mentions(each)}
-    links = {id(each) for _, each in objects_at(patient, ("link.other",))}
+    roles = {
+        id(mention): is_subject
+        for resource in resources
+        for _, mention, is_subject in mentions(resource)
+    }
+    links = {id(link) for _, link in objects_at(patient, ("link.other",))}
     found = []
-    for path, each, element in objects:
-        if each.get("resourceType") == "Patient" and each is not own:
+    for path, inner, element in objects:
+        if inner.get("resourceType") == "Patient" and inner is not own:
             raise several_patients(path)
-        if element.kind != "Reference" or id(each) in links:
+        if element.kind != "Reference" or id(inner) in links:
             continue
-        other, kind = target(each), stated_type(each)
-        is_subject = roles.get(id(each), False) or element.targets == ("Patient",)
+        other, kind = target(inner), stated_type(inner)
+        is_subject = roles.get(id(inner), False) or element.targets == ("Patient",)
         must_be = kind == "Patient" or (kind is None and is_subject and _is_outside(other))
         # In other elements, a national number may just as well identify a Practitioner.
-        may_be = must_be or (kind is None and (id(each) in roles or not element.targets))
-        if each is subject or (other == own if other else may_be and is_numbered(each)):
-            found.append(each)
-        elif must_be and (other or _numbers(each).isdisjoint(_numbers(patient))):
+        may_be = must_be or (kind is None and (id(inner) in roles or not element.targets))
+        if inner is subject or (other == own if other else may_be and is_numbered(inner)):
+            found.append(inner)
+        elif must_be and (other or _numbers(inner).isdisjoint(_numbers(patient))):
             raise several_patients(path)
     return patient, found
 
@@ -64,10 +68,10 @@ def _resolver(bundle: Resource) -> Callable[[Resource], Resource | str]:
     """Returns a function that resolves a Reference to a resource in `bundle`. If there is no such
     resource, the function returns the reference's URL."""
     named = {
-        name: each
+        name: resource
         for _, entry in objects_at(bundle, ("entry",))
-        for _, each in objects_at(entry, ("resource",))
-        for name in (entry.get("fullUrl"), f"{each['resourceType']}/{each.get('id')}")
+        for _, resource in objects_at(entry, ("resource",))
+        for name in (entry.get("fullUrl"), f"{resource['resourceType']}/{resource.get('id')}")
         if name is not None
     }
     roots = {""} | {str(name).rsplit("/", 2)[0] + "/" for name in list(named)[:1]}
@@ -86,7 +90,11 @@ def several_patients(where: str) -> FhirProblem:
 
 def _numbers(value: Resource) -> set[tuple[object, object]]:
     found = objects_at(value, ("identifier",))
-    return {(each.get("system"), each["value"]) for _, each in found if "value" in each}
+    return {
+        (identifier.get("system"), identifier["value"])
+        for _, identifier in found
+        if "value" in identifier
+    }
 
 
 def _is_outside(target: Resource | str) -> bool:

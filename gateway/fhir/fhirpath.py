@@ -42,7 +42,7 @@ def _combined(name: str, left: Evaluate, right: Evaluate) -> Evaluate:
     if name == "or":
         return lambda this: first if (first := left(this)) == [True] else _or(first, right(this))
     if name == "where":
-        return lambda this: [each for each in left(this) if right(each) == [True]]
+        return lambda this: [node for node in left(this) if right(node) == [True]]
     binary = _BINARY[name]
     return lambda this: binary(left(this), right(this))
 
@@ -55,24 +55,24 @@ def fields_read(expression: Expression) -> frozenset[str] | None:
         return None
     if name == "member" and operands[0] == ["this"]:
         return _json_names(operands[1:])
-    parts = [fields_read(each) for each in operands if isinstance(each, list)]
+    parts = [fields_read(operand) for operand in operands if isinstance(operand, list)]
     return None if None in parts else frozenset().union(*filter(None, parts))
 
 
 def _json_names(elements: list[str]) -> frozenset[str]:
-    return frozenset(prefix + each for each in elements for prefix in ("", "_"))
+    return frozenset(prefix + name for name in elements for prefix in ("", "_"))
 
 
 def _members(objects: Items, names: frozenset[str]) -> Items:
     found: Items = []
-    for each in objects:
-        if not isinstance(each, dict):
+    for parent in objects:
+        if not isinstance(parent, dict):
             continue
-        for name in names.intersection(each):
-            member = each[name]
+        for name in names.intersection(parent):
+            member = parent[name]
             if name[0] != "_":
                 found += member if isinstance(member, list) else (member,)
-            elif name[1:] not in each:
+            elif name[1:] not in parent:
                 found.append(None)
     return found
 
@@ -92,7 +92,7 @@ def _known(test: Callable[[Items, Items], bool]) -> Callable[[Items, Items], Ite
 
 
 def _on_text(test: Callable[[str, str], bool]) -> Callable[[Items, Items], Items]:
-    return lambda left, right: [test(each, str(right[0])) for each in left if isinstance(each, str)]
+    return lambda left, right: [test(text, str(right[0])) for text in left if isinstance(text, str)]
 
 
 def _ordered(*evidence: int) -> Callable[[Items, Items], Items]:
@@ -130,7 +130,7 @@ def _unit(quantity: dict[str, Value]) -> tuple[Value, Value]:
 
 def _sum(left: Items, right: Items) -> Items:
     """Implements FHIRPath addition for integers, which is all that FHIR's validation rules need."""
-    return [Number(str(sum(int(each.text) for each in left + right if isinstance(each, Number))))]
+    return [Number(str(sum(int(term.text) for term in left + right if isinstance(term, Number))))]
 
 
 _LITERALS: Final[Mapping[str, Callable[[str], Value]]] = {
@@ -144,7 +144,7 @@ _UNARY: Final[Mapping[str, Callable[[Items], Items]]] = {
     "exists": lambda items: [bool(items)],
     "hasValue": lambda items: [len(items) == 1 and items[0] is not None],
     "not": _not,
-    "toString": lambda items: [each.text if isinstance(each, Number) else each for each in items],
+    "toString": lambda items: [node.text if isinstance(node, Number) else node for node in items],
 }
 _BINARY: Final[Mapping[str, Callable[[Items, Items], Items]]] = {
     "and": lambda left, right: _not(_or(_not(left), _not(right))),
@@ -153,7 +153,7 @@ _BINARY: Final[Mapping[str, Callable[[Items, Items], Items]]] = {
     "=": _known(lambda left, right: left == right),
     "!=": _known(lambda left, right: left != right),
     # tim-9 has several values on the left, an error in FHIRPath. It means "any of them".
-    "in": _known(lambda left, right: any(each in right for each in left)),
+    "in": _known(lambda left, right: any(node in right for node in left)),
     "|": lambda left, right: left + right,
     "+": _sum,
     "<=": _ordered(-1, 0),

@@ -67,7 +67,7 @@ class _Node:
             else type_definition(self.kind)
         )
         known = () if definition is None else definition.elements.values()
-        return [each for each in known if name in (each.name, each.choice)]
+        return [element for element in known if name in (element.name, element.choice)]
 
     def items(self, element: Element) -> list[tuple[Value, Value]]:
         """Returns (value, extras) for each repetition of a child element. The extras are a
@@ -81,8 +81,8 @@ class _Node:
         with a primitive value's id and extensions."""
         assert isinstance(self.value, dict), "only a JSON object has child elements"
         for column, name in enumerate((element.name, f"_{element.name}")):
-            values = [each[column] for each in items]
-            if all(each is None for each in values):
+            values = [pair[column] for pair in items]
+            if all(value is None for value in values):
                 self.value.pop(name, None)
             else:
                 self.value[name] = values if element.many else values[0]
@@ -154,12 +154,12 @@ class FhirPathPatch:
         if step["end"]:
             return nodes[:1] if step["end"] == "first" else nodes[-1:]
         if step["type"]:
-            return [each for each in nodes if each.kind == step["type"]]
+            return [node for node in nodes if node.kind == step["type"]]
         if step["where"]:
             tests = re.findall(_EQUALITY, step["where"])
         else:
             nodes, tests = self._children(nodes, "extension"), [("url", step["url"])]
-        return [each for each in nodes if all(self._equals(each, *test) for test in tests)]
+        return [node for node in nodes if all(self._equals(node, *test) for test in tests)]
 
     def _equals(self, node: _Node, path: str, text: str) -> bool:
         nodes = [node]
@@ -167,7 +167,7 @@ class FhirPathPatch:
             self._visit(1)
             if name != "$this":
                 nodes = self._children(nodes, name)
-        return [each.value for each in nodes] == [text]
+        return [node.value for node in nodes] == [text]
 
     def _children(self, nodes: list[_Node], name: str) -> list[_Node]:
         found: list[_Node] = []
@@ -223,7 +223,7 @@ def _single(nodes: list[_Node]) -> _Node:
 
 
 def _list_of(nodes: list[_Node]) -> tuple[_Node, Element, list[tuple[Value, Value]]]:
-    places = {each.place() for each in nodes}
+    places = {node.place() for node in nodes}
     if len(places) == 1:
         parent, element = places.pop()
         items = parent.items(element)
@@ -236,7 +236,11 @@ def _value(elements: list[Element], part: Resource) -> tuple[Element, Value]:
     """Parses `part`, the Parameters part with a patch operation's new value. Returns (element,
     value), where the element is the one among `elements` that accepts the value's type."""
     kind, value = _typed(part)
-    fitting = [each for each in elements if len(elements) == 1 or each.kind.lower() == kind.lower()]
+    fitting = [
+        element
+        for element in elements
+        if len(elements) == 1 or element.kind.lower() == kind.lower()
+    ]
     if not fitting:
         raise not_applicable("no element with this name accepts a value of this type")
     element = fitting[0]
@@ -254,10 +258,10 @@ def _parts(parameter: Resource) -> Iterator[tuple[str, Resource]]:
     parts = _listed(parameter.get("part"))
     if len(parts) > PARTS_MAX:
         raise too_costly(f"a parameter may have at most {PARTS_MAX} parts")
-    for each in parts:
-        if not isinstance(each, dict) or not isinstance(name := each.get("name"), str):
+    for part in parts:
+        if not isinstance(part, dict) or not isinstance(name := part.get("name"), str):
             raise malformed("each part needs a name")
-        yield name, each
+        yield name, part
 
 
 def _typed(part: Resource) -> tuple[str, Value]:

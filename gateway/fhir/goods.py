@@ -44,12 +44,12 @@ _PLACEHOLDER: Final = re.compile("0+|9{3,}|xx+|na|nil|none|not[a-z]+|null|pendin
 LIST: Final = re.compile("[,;~\n]")
 """What separates several lots in one element."""
 _CODINGS: Final = tuple(
-    f"{each}.coding"
-    for each in ("code", "type", "vaccineCode", "medicationCodeableConcept", "usedCode")
+    f"{path}.coding"
+    for path in ("code", "type", "vaccineCode", "medicationCodeableConcept", "usedCode")
 )
 _RELATED: Final = tuple(
-    f"{each}.identifier"
-    for each in (
+    f"{path}.identifier"
+    for path in (
         *("medicationReference", "device", "focalDevice.manipulated", "usedReference"),
         *("productReference", "suspectEntity.instance", "suppliedItem.itemReference"),
         *("procedure.udi", "item.udi", "item.detail.udi", "item.detail.subDetail.udi"),
@@ -60,7 +60,7 @@ _RELATED: Final = tuple(
 serial number of one product would otherwise rule out another."""
 _RELATED_CODINGS: Final = (
     "productCodeableConcept.coding",
-    *(f"{each}.itemCodeableConcept.coding" for each in ("ingredient", "suppliedItem")),
+    *(f"{path}.itemCodeableConcept.coding" for path in ("ingredient", "suppliedItem")),
     "ingredient.substanceCodeableConcept.coding",
 )
 _USED_PARTS: Final = ("identifier", "lot", "serial")
@@ -91,14 +91,16 @@ def goods_in(resource: Resource) -> Iterator[Goods]:
     for _, inner in objects_at(resource, _INNER):
         if not _is_abandoned(inner) or contains_use(inner):
             yield from goods_in(inner)
-            yield from (it for used in goods_copied(inner) for it in goods_named(used))
+            yield from (goods for used in goods_copied(inner) for goods in goods_named(used))
 
 
 def contains_use(resource: Resource) -> bool:
     """Returns whether a resource such as an Encounter contains a dose or procedure that took
     place, whatever its own status is. It returns False for orders."""
-    inner = (it for _, it in objects_at(resource, ("contained",)))
-    return "intent" not in resource and any(_is_dose(it) and not _is_abandoned(it) for it in inner)
+    inner = (contained for _, contained in objects_at(resource, ("contained",)))
+    return "intent" not in resource and any(
+        _is_dose(contained) and not _is_abandoned(contained) for contained in inner
+    )
 
 
 def _is_dose(resource: Resource) -> bool:
@@ -113,9 +115,14 @@ def _is_abandoned(resource: Resource) -> bool:
 
 def goods_named(used: Resource) -> Iterator[Goods]:
     """Yields the goods in an extension that names one product or device."""
-    parts = [each for _, each in objects_at(used, ("extension",))]
+    parts = [extension for _, extension in objects_at(used, ("extension",))]
     codes, lots, serials = (
-        [text for it in parts if it.get("url") == name for text in _texts(it, "valueString")]
+        [
+            text
+            for extension in parts
+            if extension.get("url") == name
+            for text in _texts(extension, "valueString")
+        ]
         for name in _USED_PARTS
     )
     return _combined(list(codes), lots, serials, codes)
@@ -124,24 +131,39 @@ def goods_named(used: Resource) -> Iterator[Goods]:
 def goods_copied(resource: Resource) -> list[Resource]:
     """Returns the `goods_used` in the description of a resource's shared Medication."""
     found = objects_at(resource, ("medicationReference.extension",))
-    return [it for _, each in found if each.get("url") == SHARED_DRUG for it in goods_used(each)]
+    return [
+        used
+        for _, extension in found
+        if extension.get("url") == SHARED_DRUG
+        for used in goods_used(extension)
+    ]
 
 
 def goods_used(resource: Resource) -> list[Resource]:
     """Returns the extensions of `resource` that each name one product or device."""
-    return [it for _, it in objects_at(resource, ("extension",)) if it.get("url") == GOODS_USED]
+    return [
+        extension
+        for _, extension in objects_at(resource, ("extension",))
+        if extension.get("url") == GOODS_USED
+    ]
 
 
 def as_used(goods: Goods) -> Resource:
     """Returns the extension that names `goods`."""
     stated = zip(_USED_PARTS, goods, strict=True)
-    return part(GOODS_USED, extension=[part(name, valueString=it) for name, it in stated if it])
+    return part(
+        GOODS_USED, extension=[part(name, valueString=text) for name, text in stated if text]
+    )
 
 
 def identifiers_used(resource: Resource) -> Iterator[tuple[str, str]]:
     """Yields (system, value) of the identifiers by which `resource` refers to drugs and devices."""
-    for _, each in objects_at(resource, (*_RELATED, *(f"contained.{it}" for it in _RELATED))):
-        yield from (("".join(_texts(each, "system")), it) for it in _texts(each, "value"))
+    for _, identifier in objects_at(
+        resource, (*_RELATED, *(f"contained.{path}" for path in _RELATED))
+    ):
+        yield from (
+            ("".join(_texts(identifier, "system")), text) for text in _texts(identifier, "value")
+        )
 
 
 def result_part(code: str) -> str:
@@ -159,17 +181,17 @@ def _combined(
     gtins: list[str], lots: list[str], serials: list[str], barcodes: list[str]
 ) -> Iterator[Goods]:
     # Staff scan a whole barcode into the element for a lot or serial number.
-    typed = {each.strip() for it in lots for each in LIST.split(it)} - {""}
-    for text in (each for it in (*lots, *serials) for each in LIST.split(it)):
+    typed = {lot.strip() for lot_list in lots for lot in LIST.split(lot_list)} - {""}
+    for text in (piece for listed in (*lots, *serials) for piece in LIST.split(listed)):
         if is_scanned(text := text.strip()):
             yield from _combined([], [], [], [text])
     barcodes = [barcode.replace(" ", "") for barcode in barcodes]
     scans = {barcode: _scanned(barcode) for barcode in barcodes}
-    products = {_gtin(it)[1:13] for it in (*gtins, *(gtin for gtin, _, _ in scans.values()))}
+    products = {_gtin(code)[1:13] for code in (*gtins, *(gtin for gtin, _, _ in scans.values()))}
     packs = {serial for _, _, serial in scans.values()}
     if len(products - {""}) > 1 or len(packs - {""}) > 1:
         # The lot or serial number of one item must not rule out another item.
-        yield from (it for each in scans for it in _combined([], [], [], [each]))
+        yield from (goods for scan in scans for goods in _combined([], [], [], [scan]))
         gtins += [gtin for gtin, _, _ in scans.values() if lots or serials]
         scans = {}
     for barcode, (gtin, lot, serial) in scans.items():
@@ -178,14 +200,14 @@ def _combined(
         serials.append(serial)
         yield from _as_text(barcode, gtin, lot)
     # Staff and HL7 v2 messages put the lots of a vaccine and its diluent into one element.
-    lots += [it for each in lots for it in LIST.split(each)]
+    lots += [lot for lot_list in lots for lot in LIST.split(lot_list)]
     columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
-    gtins, lots, serials = (sorted(set(each) - {""}) or [""] for each in columns)
+    gtins, lots, serials = (sorted(set(column) - {""}) or [""] for column in columns)
     if any(lot and not is_decisive(lot) for lot in lots):
         lots.append("")
     yield from filter(any, product(gtins, lots, serials))
     if len(typed) > 1 and any(gtins):  # The GTIN may be that of only one of them.
-        yield from (("", it, "") for it in sorted(typed))
+        yield from (("", lot, "") for lot in sorted(typed))
 
 
 def _as_text(barcode: str, gtin: str, lot: str) -> Iterator[Goods]:
@@ -223,13 +245,13 @@ def _stated(resource: Resource) -> Iterator[Goods]:
         with suppress(ValueError):  # Only a record that bypassed the gateway has invalid base64.
             barcodes.append(b64decode(text).decode("latin-1"))
     codes = set[str]()
-    for _, each in objects_at(resource, (*_CODINGS, "identifier")):
-        values, kinds = _texts(each, "code", "value"), _texts(each, "type.coding.code")
+    for _, coded in objects_at(resource, (*_CODINGS, "identifier")):
+        values, kinds = _texts(coded, "code", "value"), _texts(coded, "type.coding.code")
         if "SNO" in kinds:
             serials += values
         elif "LOT" in kinds:
             lots += values
-        elif "UDI" in kinds or _GTIN_SYSTEM.fullmatch(str(each.get("system"))):
+        elif "UDI" in kinds or _GTIN_SYSTEM.fullmatch(str(coded.get("system"))):
             gtins += values
             barcodes += values
         else:
@@ -239,10 +261,14 @@ def _stated(resource: Resource) -> Iterator[Goods]:
         found.extend(_texts(resource, *_VALUES) if name in parts else ())
     if "identifier" in parts:
         # In HL7 v2, an identifier's issuer follows it. No barcode has that delimiter.
-        parted = ((it, [*filter(is_scanned, it.split("^"))]) for it in _texts(resource, *_VALUES))
-        values = [it for text, scans in parted for it in scans or [text]]
+        parted = (
+            (text, [*filter(is_scanned, text.split("^"))]) for text in _texts(resource, *_VALUES)
+        )
+        values = [code for text, scans in parted for code in scans or [text]]
         barcodes += values
-        codes.update(it.strip() for each in values for it in re.split(r"[\n,;~]| (?=\(01\))", each))
+        codes.update(
+            code.strip() for text in values for code in re.split(r"[\n,;~]| (?=\(01\))", text)
+        )
     # A retail barcode is only a GTIN. Other digits can look like one, so it must rule nothing out.
     yield from _combined(gtins + ([] if lots or serials else barcodes), lots, serials, barcodes)
     yield from _loose(resource, codes)
@@ -251,15 +277,15 @@ def _stated(resource: Resource) -> Iterator[Goods]:
 def _loose(resource: Resource, codes: set[str]) -> Iterator[Goods]:
     """Yields the lot extensions and scanned `codes`, whose place does not say what they belong to.
     Each stands alone, so that it cannot rule out other goods."""
-    inner = [it.partition(".")[0] for it in _INNER]
-    for each in (pending := [it for name, it in resource.items() if name not in inner]):
-        if isinstance(each, list):
-            pending += each
+    inner = [path.partition(".")[0] for path in _INNER]
+    for node in (pending := [child for name, child in resource.items() if name not in inner]):
+        if isinstance(node, list):
+            pending += node
         # The gateway's own extensions also have the lots of doses that were not given.
-        elif isinstance(each, dict) and not str(each.get("url")).startswith(EXTENSION):
-            pending += each.values()
-            if "url" in each and _LOT_EXTENSION.search(str(each["url"])):
-                yield from _combined([], _texts(each, *_VALUES), [], [])
+        elif isinstance(node, dict) and not str(node.get("url")).startswith(EXTENSION):
+            pending += node.values()
+            if "url" in node and _LOT_EXTENSION.search(str(node["url"])):
+                yield from _combined([], _texts(node, *_VALUES), [], [])
     for code in sorted(filter(_SCANNED.match, codes)):
         yield from _combined([], [], [], [code])
 
@@ -269,8 +295,8 @@ def _texts(element: Resource, *paths: str) -> list[str]:
     found = []
     for path in paths:
         parent, _, name = path.rpartition(".")
-        holders = [each for _, each in objects_at(element, (parent,))] if parent else [element]
-        for value in [each[name] for each in holders if name in each]:
+        holders = [holder for _, holder in objects_at(element, (parent,))] if parent else [element]
+        for value in [holder[name] for holder in holders if name in holder]:
             text = value.text if isinstance(value, Number) else value
             found += [text.strip()] if isinstance(text, str) else []
     return found

@@ -111,7 +111,7 @@ def is_ledger_id(resource_type: str, text: str) -> bool:
         "Consent": (to_consent, to_case),
         "Provenance": (to_provenance,),
     }.get(resource_type, ())
-    return to_record(text) is None and any(each(text) for each in parsers)
+    return to_record(text) is None and any(parser(text) for parser in parsers)
 
 
 def version_id(version: int) -> str:

@@ -58,8 +58,8 @@ def unused_contained(resource: Resource, path: str) -> Iterator[Issue]:
     container (FHIR invariant dom-3)."""
     contained = _objects(resource.get("contained"))
     used = set(_local_references(resource)) if contained else set()
-    for index, each in enumerate(contained):
-        if f"#{each.get('id')}" not in used and "#" not in _local_references(each):
+    for index, inner in enumerate(contained):
+        if f"#{inner.get('id')}" not in used and "#" not in _local_references(inner):
             text = "nothing refers to this contained resource; refer to it by #id or remove it"
             yield _issue("dom-3", text, f"{path}.contained[{index}]")
 
@@ -76,7 +76,7 @@ def _issue(key: str, text: str, path: str) -> Issue:
 
 def _objects(value: Value) -> list[Resource]:
     items = value if isinstance(value, list) else [value]
-    return [each for each in items if isinstance(each, dict)]
+    return [member for member in items if isinstance(member, dict)]
 
 
 def _local_references(resource: Resource) -> Iterator[str]:
@@ -103,7 +103,7 @@ def _observation(value: Resource, path: str) -> Iterator[Issue]:
     components = _objects(value.get("component"))
     if components and any(name.startswith(("value", "_value")) for name in value):
         own = _codings(value)
-        if any(own & _codings(each) for each in components):
+        if any(own & _codings(component) for component in components):
             text = (
                 "a component has the same code as the Observation; give the value only in "
                 "the component"
@@ -113,7 +113,7 @@ def _observation(value: Resource, path: str) -> Iterator[Issue]:
 
 def _codings(value: Resource) -> set[bytes]:
     concepts = _objects(value.get("code"))
-    return {canonical(one) for each in concepts for one in _objects(each.get("coding"))}
+    return {canonical(coding) for concept in concepts for coding in _objects(concept.get("coding"))}
 
 
 def _care_team_participant(value: Resource, path: str) -> Iterator[Issue]:

@@ -54,7 +54,7 @@ def without_server_elements(resource: Resource) -> Resource:
     kept = {name: value for name, value in resource.items() if name not in {"id", "_id"}}
     if isinstance(contained := kept.get("contained"), list):
         kept["contained"] = [
-            _without_server_meta(each) if isinstance(each, dict) else each for each in contained
+            _without_server_meta(inner) if isinstance(inner, dict) else inner for inner in contained
         ]
     return _without_server_meta(with_origin(kept))
 
@@ -65,7 +65,7 @@ def with_origin(resource: Resource) -> Resource:
     because only a limited number of tags are indexed."""
     if resource.get("resourceType") not in ("AuditEvent", "Consent"):
         return resource
-    tags = [each for _, each in objects_at(resource, ("meta.tag",)) if each != NOT_ENFORCED]
+    tags = [tag for _, tag in objects_at(resource, ("meta.tag",)) if tag != NOT_ENFORCED]
     return with_meta(resource, tag=[dict(NOT_ENFORCED), *tags])
 
 
@@ -76,9 +76,9 @@ def is_ledgers(resource: Resource) -> bool:
     if marks is None:
         return False
     return is_privacy_consent(resource) or any(
-        each.get(name) == mark
+        label.get(name) == mark
         for path, name, mark in marks
-        for _, each in objects_at(resource, (path,))
+        for _, label in objects_at(resource, (path,))
     )
 
 

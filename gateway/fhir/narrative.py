@@ -114,9 +114,9 @@ def sanitize(value: Value) -> Value:
         case {"div": div} if not isinstance(div, str) or fault(div) is not None:
             return {"status": "empty", "div": _HIDDEN}
         case dict():
-            return {name: sanitize(each) for name, each in value.items()}
+            return {name: sanitize(child) for name, child in value.items()}
         case list():
-            return [sanitize(each) for each in value]
+            return [sanitize(child) for child in value]
         case _:
             return value
 

@@ -160,8 +160,8 @@ class FhirProblem(MedlockError):  # noqa: N818 - names the condition
         """Returns a copy whose error locations start with the FHIRPath `place`. For example, with
         `Bundle.entry[3].resource`, `Patient.gender` becomes `Bundle.entry[3].resource.gender`."""
         issues = (
-            replace(each, expression=tuple(_moved(x, place) for x in each.expression) or (place,))
-            for each in self.issues
+            replace(issue, expression=tuple(_moved(x, place) for x in issue.expression) or (place,))
+            for issue in self.issues
         )
         return FhirProblem(self.status, *issues, headers=self.headers)
 
@@ -188,7 +188,7 @@ def problem_for(status: int, issues: Iterable[Issue]) -> FhirProblem | None:
 
 def outcome(issues: Iterable[Issue]) -> dict[str, Value]:
     """Returns an OperationOutcome with `issues`, or one that reports success if there are none."""
-    found: list[Value] = [each.document() for each in issues]
+    found: list[Value] = [issue.document() for issue in issues]
     if not found:
         found.append(
             Issue("informational", "ok", "no issues found", (), "", "information").document()

@@ -145,8 +145,8 @@ class PatientReference(NamedTuple):
 
 def subjects(resource: Resource) -> Iterator[PatientReference]:
     """Yields the references that may name the resource's patient, even URNs of unknown type."""
-    for path, each, _ in mentions(resource):
-        text = each.get("reference")
+    for path, mention, _ in mentions(resource):
+        text = mention.get("reference")
         if isinstance(text, str) and type_of(text) in {None, "Patient"}:
             yield PatientReference(text, f"{resource.get('resourceType')}.{path}.reference")
 
@@ -154,20 +154,22 @@ def subjects(resource: Resource) -> Iterator[PatientReference]:
 def mentions(resource: Resource) -> Iterator[tuple[str, Resource, bool]]:
     """Yields (path, Reference, whether it is the subject of `resource`) for each element that may
     refer to the resource's patient."""
-    for path, each in objects_at(resource, SUBJECT_ELEMENTS):
-        yield path, each, True
+    for path, subject in objects_at(resource, SUBJECT_ELEMENTS):
+        yield path, subject, True
     parties = PARTY_ELEMENTS.get(str(resource.get("resourceType")), ())
-    for path, each in objects_at(resource, parties):
-        yield path, each, False
+    for path, party in objects_at(resource, parties):
+        yield path, party, False
     for place, inner in objects_at(resource, ("contained",)):
-        yield from ((f"{place}.{path}", each, False) for path, each, _ in mentions(inner))
+        yield from ((f"{place}.{path}", mention, False) for path, mention, _ in mentions(inner))
 
 
 def _contained(resource: Resource) -> Iterator[Resource]:
     """Yields the contained resources, and those in a contained Bundle or Parameters."""
     for _, inner in objects_at(resource, ("contained",)):
         yield inner
-        yield from (it for _, it, element in objects_in(inner, "") if element.kind == "Resource")
+        yield from (
+            nested for _, nested, element in objects_in(inner, "") if element.kind == "Resource"
+        )
 
 
 @dataclass(slots=True)
@@ -214,15 +216,19 @@ class Ownership:
         self._each(self._read, [i for i, e in self._written.items() if _type(e) != "Patient"])
         self._follow_references()
         self._follow_referrers()
-        persons = {self._person(each) for each in self._owners.values()} - {OwnOrganization()}
+        persons = {self._person(owner) for owner in self._owners.values()} - {OwnOrganization()}
         only = self._owners[min(arriving)] if arriving and len(persons) == 1 else None
         self._each(lambda index: self._guess(index, only), self._open())
-        patients = (index for index, each in self._written.items() if _type(each) == "Patient")
-        self._persons = {self._person(self._owners[each]) for each in patients}
-        self._each(self._check, [each for each in self._evidence if each in self._owners])
+        patients = (
+            index for index, resource in self._written.items() if _type(resource) == "Patient"
+        )
+        self._persons = {self._person(self._owners[index]) for index in patients}
+        self._each(self._check, [index for index in self._evidence if index in self._owners])
         if self._problems:
-            found = [each for _, each in sorted(self._problems.items())]
-            raise FhirProblem(found[0].status, *(issue for each in found for issue in each.issues))
+            found = [problem for _, problem in sorted(self._problems.items())]
+            raise FhirProblem(
+                found[0].status, *(issue for problem in found for issue in problem.issues)
+            )
         return {index: self._owners[index] for index in self._written if index not in self._stored}
 
     def check_deleted(self, entry: Entry, owner: bytes) -> None:
@@ -241,7 +247,7 @@ class Ownership:
                 self._problems[index] = error
 
     def _open(self) -> list[int]:
-        return [each for each in self._evidence if each not in self._owners]
+        return [index for index in self._evidence if index not in self._owners]
 
     def _read(self, index: int) -> None:
         entry, evidence = self._written[index], _Evidence()
@@ -268,17 +274,19 @@ class Ownership:
     def _read_document(self, entry: Entry, bundle: Resource) -> Iterator[tuple[Referent, str]]:
         where = entry.resource_expression
         patient, named = subject_of(bundle, where, mentions, self._is_numbered)
-        numbered = [each for it in named if (each := self._numbered(it)) is not None]
-        found = [referent for each in numbered for referent in each.values()]
+        numbered = [
+            referents for mention in named if (referents := self._numbered(mention)) is not None
+        ]
+        found = [referent for referents in numbered for referent in referents.values()]
         found += map(_holder, self._people.described(patient, entry))
         if not found or not all(numbered):
             cause = "the document's subject has no patient number that is known on this server"
             fix = "create the Patient first, and give the document's Patient the same number"
             raise problem(412, "reference.not_identifying", cause, where, fix=fix)
         if not patient:  # The subject may also have the id of a Patient on this server.
-            located = (self._locate(str(each.get("reference")), entry) for each in named)
-            found += (each for each in located if each.stored is not None)
-        return ((each, where) for each in found)
+            located = (self._locate(str(mention.get("reference")), entry) for mention in named)
+            found += (referent for referent in located if referent.stored is not None)
+        return ((referent, where) for referent in found)
 
     def _read_nested(self, entry: Entry, resource: Resource, evidence: _Evidence) -> None:
         """Looks inside each Bundle or Parameters that `resource` contains, and adds the known
@@ -286,17 +294,25 @@ class Ownership:
         references are ignored, because they may point within such a Bundle."""
         if "contained" not in resource:
             return
-        direct = {id(each) for _, each in objects_at(resource, ("contained",))}
-        for inner in (each for each in _contained(resource) if id(each) not in direct):
+        direct = {id(contained) for _, contained in objects_at(resource, ("contained",))}
+        for inner in (
+            contained for contained in _contained(resource) if id(contained) not in direct
+        ):
             found = [*map(_holder, self._people.described(inner, entry))]
-            named = [each for _, each, _ in mentions(inner)]
-            evidence.unclear |= any(stated_type(each) not in SHAREABLE_TYPES for each in named)
-            named += (it for _, it, _ in objects_in(inner, "") if stated_type(it) == "Patient")
-            for each in named:
-                located = self._locate(str(each.get("reference")), entry)
+            named = [mention for _, mention, _ in mentions(inner)]
+            evidence.unclear |= any(
+                stated_type(mention) not in SHAREABLE_TYPES for mention in named
+            )
+            named += (
+                nested for _, nested, _ in objects_in(inner, "") if stated_type(nested) == "Patient"
+            )
+            for mention in named:
+                located = self._locate(str(mention.get("reference")), entry)
                 found += [located] if located.stored and self._is_personal(located) else []
-                found += (self._numbered(each) or {}).values()
-            evidence.binding += ((each, f"{entry.resource_expression}.contained") for each in found)
+                found += (self._numbered(mention) or {}).values()
+            evidence.binding += (
+                (referent, f"{entry.resource_expression}.contained") for referent in found
+            )
 
     def _read_references(self, entry: Entry, resource: Resource, evidence: _Evidence) -> None:
         for path, text in entry.references:
@@ -310,7 +326,9 @@ class Ownership:
             else:
                 # Only a hint: the performer may be a parent, and a pump serves many patients.
                 evidence.hints.append(found)
-        evidence.unclear |= any(it["resourceType"] in _PERSON_TYPES for it in _contained(resource))
+        evidence.unclear |= any(
+            contained["resourceType"] in _PERSON_TYPES for contained in _contained(resource)
+        )
 
     def _mentioned(self, entry: Entry, mention: Resource, where: str) -> Referent:
         """Returns the bundle entry or stored record that the Reference `mention` in `entry` points
@@ -353,7 +371,7 @@ class Ownership:
                 holders = None
         if holders is None:
             return None
-        return {self._person(self._owner(each)): each for each in map(_holder, holders)}
+        return {self._person(self._owner(referent)): referent for referent in map(_holder, holders)}
 
     def _follow_references(self) -> None:
         """Gives each ownerless resource the owner of a record that it is about, such as its subject
@@ -425,7 +443,7 @@ class Ownership:
             self._check_matches(index, person)
         if index in self._kept:
             return
-        hinted = {self._person(self._owner(each)) for each in evidence.hints}
+        hinted = {self._person(self._owner(hint)) for hint in evidence.hints}
         others = hinted - {person, None, OwnOrganization()}
         if others and (not is_update or _type(self._written[index]) in TRAILS):
             raise several_patients(here) if evidence.binding else _no_patient(here)
@@ -454,15 +472,15 @@ class Ownership:
     def _check_names_nobody(self, resource: Resource, where: str) -> None:
         """Raises `FhirProblem` if `resource`, which every member can read, points to a patient or
         their data. Checks each reference's type and identifier, even in extensions."""
-        for path, each, element in objects_in(resource, where):
-            if element.name == "valueIdentifier" and self._is_numbered({"identifier": each}):
+        for path, child, element in objects_in(resource, where):
+            if element.name == "valueIdentifier" and self._is_numbered({"identifier": child}):
                 raise _no_patient(path)
-            if element.kind != "Reference" or (kind := stated_type(each)) in SHAREABLE_TYPES:
+            if element.kind != "Reference" or (kind := stated_type(child)) in SHAREABLE_TYPES:
                 continue
             may_be_patient = "Patient" in (element.targets or ("Patient",))
             is_patient = kind == "Patient" or element.targets == ("Patient",)
-            is_typed = is_patient or (kind is not None and not _is_local(each))
-            if is_typed or (may_be_patient and self._is_numbered(each)):
+            is_typed = is_patient or (kind is not None and not _is_local(child))
+            if is_typed or (may_be_patient and self._is_numbered(child)):
                 raise _no_patient(path)
 
     def _is_numbered(self, mention: Resource) -> bool:
@@ -517,8 +535,12 @@ class Ownership:
         return owner
 
 
-def _holder(one: int | bytes) -> Referent:
-    return Referent("Patient", one) if isinstance(one, int) else Referent("Patient", None, one)
+def _holder(patient: int | bytes) -> Referent:
+    return (
+        Referent("Patient", patient)
+        if isinstance(patient, int)
+        else Referent("Patient", None, patient)
+    )
 
 
 def _type(entry: Entry) -> str:
@@ -533,16 +555,16 @@ def _is_local(mention: Resource) -> bool:
 def is_revealing(resource: Resource) -> bool:
     """Returns whether `resource` can reveal something about a patient without referring to one, so
     that an organization can own it only if it is tagged `public`."""
-    kinds = {str(each.get("resourceType")) for each in (resource, *_contained(resource))}
+    kinds = {str(part.get("resourceType")) for part in (resource, *_contained(resource))}
     return bool(kinds & REVEALING_TYPES) or has_tag(resource, PRIVATE) or describes_person(resource)
 
 
 def describes_person(resource: Resource) -> bool:
     """Returns whether `resource` is or contains what may be someone's home, or a comment on their
     booking. Unlike a drug, these stay personal even if several patients refer to them."""
-    for each in (resource, *_contained(resource)):
-        match each:
-            case {"resourceType": "Location"} if _may_be_home(each):
+    for part in (resource, *_contained(resource)):
+        match part:
+            case {"resourceType": "Location"} if _may_be_home(part):
                 return True
             case {"resourceType": "Slot", "status": "busy" | "busy-tentative", "comment": _}:
                 return True
@@ -570,14 +592,16 @@ def _is_generic(location: Resource) -> bool:
 
 
 def _has_contact_details(location: Resource) -> bool:
-    return any(each in location for each in ("address", "position", "telecom"))
+    return any(name in location for name in ("address", "position", "telecom"))
 
 
 def _may_be_home(location: Resource) -> bool:
     codings = objects_at(location, ("type.coding", "physicalType.coding"))
-    if any(each.get("code") in _PRIVATE_PLACES for _, each in codings):
+    if any(coding.get("code") in _PRIVATE_PLACES for _, coding in codings):
         return not _is_generic(location)
-    if any(each.get("use") == "home" for _, each in objects_at(location, ("address", "telecom"))):
+    if any(
+        contact.get("use") == "home" for _, contact in objects_at(location, ("address", "telecom"))
+    ):
         return True
     return _has_contact_details(location) and not is_facility(location)
 

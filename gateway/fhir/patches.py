@@ -67,8 +67,8 @@ def _applied(resource: Value, patch: Value) -> Value:
             return _json_patch(resource, _operations(patch))
         case dict() if patch.get("resourceType") == "Parameters":
             work = FhirPathPatch(resource)
-            for each in _operations(patch.get("parameter", [])):
-                work.apply(each)
+            for operation in _operations(patch.get("parameter", [])):
+                work.apply(operation)
             return resource
         case dict():
             return _merged(resource, patch)
@@ -87,15 +87,17 @@ def _json_patch(document: Any, operations: list[Any]) -> Value:
     """Applies a JSON Patch. Errors from the jsonpatch library are replaced with generic ones,
     because they quote the document."""
     bytes_left = COPIED_BYTES_MAX
-    for number, each in enumerate(operations):
-        if not _is_operation(each):
+    for number, operation in enumerate(operations):
+        if not _is_operation(operation):
             raise malformed(f"operation {number} is not a valid RFC 6902 operation")
         try:
-            if each["op"] == "copy":
-                bytes_left -= len(canonical(jsonpointer.resolve_pointer(document, each["from"])))
+            if operation["op"] == "copy":
+                bytes_left -= len(
+                    canonical(jsonpointer.resolve_pointer(document, operation["from"]))
+                )
                 if bytes_left < 0:
                     raise too_costly(f"a patch may copy at most {COPIED_BYTES_MAX} bytes")
-            document = jsonpatch.apply_patch(document, [each], in_place=True)
+            document = jsonpatch.apply_patch(document, [operation], in_place=True)
         except jsonpatch.JsonPatchTestFailed:
             text = f"the test in operation {number} failed"
             raise problem(409, "patch.test_failed", text, fix="read the resource again") from None

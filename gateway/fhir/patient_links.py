@@ -29,8 +29,8 @@ def with_links(
         return "replaces" if person.survivor(other) == owner else "seealso"
 
     shown: list[Value] = [
-        {"other": {"reference": f"Patient/{pseudonym(each)}"}, "type": kind(each)}
-        for each in others
+        {"other": {"reference": f"Patient/{pseudonym(other)}"}, "type": kind(other)}
+        for other in others
     ]
     bare = without_links(resource)
     own = bare.get("link")
@@ -42,7 +42,7 @@ def without_links(resource: Resource) -> Resource:
     links = resource.get("link")
     if not isinstance(links, list):
         return resource
-    kept = [each for each in links if not _is_ours(each)]
+    kept = [link for link in links if not _is_ours(link)]
     bare = {name: value for name, value in resource.items() if name != "link"}
     return {**bare, "link": kept} if kept else bare
 

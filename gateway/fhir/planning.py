@@ -88,7 +88,7 @@ the ids of a patient's other records start with the pseudonym."""
 def lookups(entries: Sequence[Entry]) -> dict[Lookup, Entry]:
     """Returns the searches that conditional entries need, each with an entry that needs it. Raises
     `FhirProblem` (413) if there are too many."""
-    found = {each: entry for entry in entries for each in _conditions(entry)}
+    found = {condition: entry for entry in entries for condition in _conditions(entry)}
     if len(found) > LOOKUPS_MAX:
         raise problem(
             413,
@@ -121,7 +121,7 @@ class EntryNames:
     def find(self, reference: str, source: Entry) -> Entry | None:
         """Returns the bundle entry that `reference` in the entry `source` points to, or None."""
         names = _candidate_names(reference, source)
-        return next((self.entries[each] for each in names if each in self.entries), None)
+        return next((self.entries[name] for name in names if name in self.entries), None)
 
 
 def plan(
@@ -164,16 +164,16 @@ class _Planning:
             self.by_index[entry.index] = entry
         self.check_overlaps()
         self.raise_issues()
-        arriving = [each for each in self.created() if _is_patient(each)]
+        arriving = [entry for entry in self.created() if _is_patient(entry)]
         self.recognize()
         self.name_conditions()
         self.raise_issues()
         owners = self.owners(arriving)
         ids = self.assigned(owners)
         self.publish(ids)
-        steps = [self.step(each, ids, owners) for each in self.entries]
+        steps = [self.step(entry, ids, owners) for entry in self.entries]
         self.raise_issues()
-        steps.sort(key=lambda each: (_ORDER[_method(each.entry)], each.entry.index))
+        steps.sort(key=lambda step: (_ORDER[_method(step.entry)], step.entry.index))
         return Plan(tuple(steps), tuple(self.external))
 
     def raise_issues(self) -> None:
@@ -271,8 +271,8 @@ class _Planning:
         its identifiers, and the entry's own condition. For a Patient, only patient numbers
         count."""
         assert entry.request is not None, "a validated bundle entry must have a request"
-        for _, each in objects_at(entry.resource or {}, ("identifier",)):
-            system, value = str(each.get("system", "")), str(each.get("value", ""))
+        for _, identifier in objects_at(entry.resource or {}, ("identifier",)):
+            system, value = str(identifier.get("system", "")), str(identifier.get("value", ""))
             if not _is_patient(entry):
                 yield (("identifier", value),)
             elif entry.index not in (self.people.numbered(system, value) or ()):
@@ -321,7 +321,7 @@ class _Planning:
                 written[index] = self.by_index[index]
         kept = {index for index in stored if self.actions[index][0] == "keep"}
         ownership = Ownership(written, stored, kept, self.locate, self.people)
-        owners = ownership.owners([each.index for each in arriving])
+        owners = ownership.owners([patient.index for patient in arriving])
         for index, (action, existing_id) in self.actions.items():
             entry, owner = self.by_index[index], to_owner(existing_id or "")
             request = entry.request
@@ -343,8 +343,8 @@ class _Planning:
         return Referent(type_of(reference), None, to_owner(ids[0]) if ids else None)
 
     def assigned(self, owners: Mapping[int, Owner]) -> dict[int, str]:
-        created = sorted(self.created(), key=lambda each: not _is_patient(each))
-        return {each.index: self.assign(each, owners[each.index]) for each in created}
+        created = sorted(self.created(), key=lambda entry: not _is_patient(entry))
+        return {entry.index: self.assign(entry, owners[entry.index]) for entry in created}
 
     def step(self, entry: Entry, ids: Mapping[int, str], owners: Mapping[int, Owner]) -> Step:
         action, existing_id = self.actions[entry.index]
@@ -360,8 +360,8 @@ class _Planning:
             lambda text, use, path: self.replace(text, use, path, entry),
             self.unchanged,
         )
-        self.issues += [each for each in issues if each.reason != _NO_MATCH]
-        self.conflicts += [each for each in issues if each.reason == _NO_MATCH]
+        self.issues += [issue for issue in issues if issue.reason != _NO_MATCH]
+        self.conflicts += [issue for issue in issues if issue.reason == _NO_MATCH]
         owner = owners.get(entry.index)
         return Step(entry, action, request.type, fhir_id, without_server_elements(written), owner)
 

@@ -106,6 +106,6 @@ def attachment_urls(value: Value) -> Iterator[str]:
     if isinstance(value, dict) and isinstance(url := value.get("url"), str):
         yield url
     if isinstance(value, dict | list):
-        for each in value.values() if isinstance(value, dict) else value:
-            if type(each) is not str:
-                yield from attachment_urls(each)
+        for child in value.values() if isinstance(value, dict) else value:
+            if type(child) is not str:
+                yield from attachment_urls(child)

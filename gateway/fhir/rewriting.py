@@ -85,8 +85,8 @@ class _Rewriting:
         if not isinstance(member, list):
             return self.one(member, element, here, extends=extends)
         items = [
-            self.one(each, element, f"{here}[{index}]", extends=extends)
-            for index, each in enumerate(member)
+            self.one(child, element, f"{here}[{index}]", extends=extends)
+            for index, child in enumerate(member)
         ]
         return member if items == member else items
 

@@ -50,24 +50,30 @@ def separate_records(records: Sequence[StoredRecord], chosen: Collection[bytes])
     its subject is missing or unclear, it is treated like the Patient written in the same
     transaction or, failing that, like the resources that refer to it.
     """
-    patients = [each for each in records if _is_patient(each)]
-    sides: dict[bytes, bool] = {each.record: each.record in chosen for each in patients}
+    patients = [candidate for candidate in records if _is_patient(candidate)]
+    sides: dict[bytes, bool] = {patient.record: patient.record in chosen for patient in patients}
     sides |= dict.fromkeys(chosen, True)
-    by_name = _sides((name, sides[each.record]) for each in patients for name in each.names())
-    by_transaction = _sides((each.transaction, sides[each.record]) for each in patients)
+    by_name = _sides(
+        (name, sides[patient.record]) for patient in patients for name in patient.names()
+    )
+    by_transaction = _sides((patient.transaction, sides[patient.record]) for patient in patients)
     _decide(sides, records, by_name, _subjects)
-    _decide(sides, records, by_transaction, lambda each: (each.transaction,))
+    _decide(sides, records, by_transaction, lambda candidate: (candidate.transaction,))
     by_reference = _sides(
-        (_bare(text), sides[each.record])
-        for each in records
-        if each.record in sides
-        for _, text in references(each.resource)
+        (_bare(text), sides[candidate.record])
+        for candidate in records
+        if candidate.record in sides
+        for _, text in references(candidate.resource)
     )
     _decide(sides, records, by_reference, StoredRecord.names)
-    moving = sorted((each for each in records if sides.get(each.record)), key=_is_patient)
-    unclear = [each.record for each in records if each.record not in sides]
-    divided = any(sides[each.record] for each in patients)
-    return Separation(tuple(each.record for each in moving), tuple(unclear) if divided else ())
+    moving = sorted(
+        (candidate for candidate in records if sides.get(candidate.record)), key=_is_patient
+    )
+    unclear = [candidate.record for candidate in records if candidate.record not in sides]
+    divided = any(sides[patient.record] for patient in patients)
+    return Separation(
+        tuple(candidate.record for candidate in moving), tuple(unclear) if divided else ()
+    )
 
 
 def _sides(pairs: Iterable[tuple[str | bytes, bool]]) -> dict[str | bytes, set[bool]]:
@@ -86,10 +92,10 @@ def _decide(
     """Assigns each of `records` to one of the two people being separated, and stores the result in
     `sides`. `names` returns a record's clues, such as its references, and `known` maps each clue to
     the people whom it indicates. Records whose clues are missing or conflict are skipped."""
-    for each in records:
-        found = {side for name in names(each) for side in known.get(name, ())}
+    for candidate in records:
+        found = {side for name in names(candidate) for side in known.get(name, ())}
         if len(found) == 1:
-            sides.setdefault(each.record, *found)
+            sides.setdefault(candidate.record, *found)
 
 
 def with_new_ids(content: bytes, moved: Mapping[bytes, bytes]) -> bytes:
@@ -131,8 +137,8 @@ def _is_patient(records: StoredRecord) -> bool:
 
 
 def _subjects(records: StoredRecord) -> Iterator[str]:
-    for each in subjects(records.resource):
-        yield _bare(each.reference)
+    for subject in subjects(records.resource):
+        yield _bare(subject.reference)
 
 
 def _bare(reference: str) -> str:

@@ -124,10 +124,10 @@ def validate_envelope(bundle: Resource) -> tuple[Issue, ...]:
     envelope = dict(bundle)
     if isinstance(entries, list):
         envelope["entry"] = [
-            {**each, "resource": _PLACEHOLDER}
-            if isinstance(each, dict) and isinstance(each.get("resource"), dict)
-            else each
-            for each in entries
+            {**entry, "resource": _PLACEHOLDER}
+            if isinstance(entry, dict) and isinstance(entry.get("resource"), dict)
+            else entry
+            for entry in entries
         ]
     walk = _Walk(BundleScope(), memo_depth=1)
     walk.resource(envelope, type_definition("Bundle"), "Bundle", 0)
@@ -193,7 +193,7 @@ class _Walk:
             self._cardinality(value, definition, path)
         if "class" in value:
             self._codings(value, definition, path)
-        if self.issues and any(each.reason in _UNREAD for each in self.issues[before:]):
+        if self.issues and any(issue.reason in _UNREAD for issue in self.issues[before:]):
             return
         if definition.is_resource or has_invariants(definition.name):
             self._invariants(value, definition, path)
@@ -387,7 +387,7 @@ class _Walk:
                 self._report("required", "fhir.missing", "missing", f"{path}.{element.path}")
         for choice, names in definition.choices.items():
             given = names.intersection(value)
-            if len(given) > 1 and len({each.removeprefix("_") for each in given}) > 1:
+            if len(given) > 1 and len({field_name.removeprefix("_") for field_name in given}) > 1:
                 self._report(
                     "structure",
                     "fhir.several_choices",
@@ -455,7 +455,7 @@ def _has_extension(extensions: Value, index: int) -> bool:
 
 def _contained_ids(resource: Resource) -> Iterator[str]:
     contained = resource.get("contained")
-    for each in contained if isinstance(contained, list) else []:
-        found = each.get("id") if isinstance(each, dict) else None
+    for inner in contained if isinstance(contained, list) else []:
+        found = inner.get("id") if isinstance(inner, dict) else None
         if isinstance(found, str):
             yield found

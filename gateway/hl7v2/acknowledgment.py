@@ -27,7 +27,9 @@ def acknowledge(header: Segment, outcome: str, problems: Sequence[Problem], now_
     }
 
     def field(*components: object) -> str:
-        return encoding.component.join(str(each or "").translate(escapes) for each in components)
+        return encoding.component.join(
+            str(component or "").translate(escapes) for component in components
+        )
 
     def echo(position: int) -> str:
         return re.sub(r"[\x00-\x1f]", "", header.raw(position))  # Control bytes can end a frame.
@@ -38,11 +40,11 @@ def acknowledge(header: Segment, outcome: str, problems: Sequence[Problem], now_
     msh += [secrets.token_hex(10), echo(11) or "P", echo(12) or "2.5.1", *[""] * 5, echo(18)]
     segments = [msh, ["MSA", outcome, echo(10)]]
     condition = field("0" if is_accepted else "207", "", "HL70357")
-    for each in problems[:PROBLEMS_MAX]:
-        place = (each.segment, each.sequence, each.field)
+    for problem in problems[:PROBLEMS_MAX]:
+        place = (problem.segment, problem.sequence, problem.field)
         # Before version 2.5, ERR has only its first field.
-        old = field(*place, each.code) if header.value(12) < "2.5" else ""
-        details = [condition, "W" if is_accepted else "E", field(each.code), "", ""]
-        segments.append(["ERR", old, field(*place), *details, field(each.text)])
-    lines = (encoding.field.join(each).rstrip(encoding.field) + "\r" for each in segments)
+        old = field(*place, problem.code) if header.value(12) < "2.5" else ""
+        details = [condition, "W" if is_accepted else "E", field(problem.code), "", ""]
+        segments.append(["ERR", old, field(*place), *details, field(problem.text)])
+    lines = (encoding.field.join(segment).rstrip(encoding.field) + "\r" for segment in segments)
     return "".join(lines).encode("latin-1", "replace")

@@ -79,7 +79,9 @@ def patient_numbers(
         text = "no number has the type MR, PI, MRN, NH or NI and an authority in the sender's "
         text += "settings; send one, or add AUTHORITY or AUTHORITY^TYPE to the numbers setting"
         raise Rejected(segment.problem("hl7v2.no_patient_number", text, position))
-    if len(numbers) > _NUMBERS_MAX or any(len(it.value) > _NUMBER_LENGTH_MAX for it in numbers):
+    if len(numbers) > _NUMBERS_MAX or any(
+        len(number.value) > _NUMBER_LENGTH_MAX for number in numbers
+    ):
         text = f"send at most {_NUMBERS_MAX} numbers of up to {_NUMBER_LENGTH_MAX} characters"
         raise Rejected(segment.problem("hl7v2.too_large", text, position))
     return numbers
@@ -118,7 +120,7 @@ def _add_encounter(builder: Builder, message: Message, visit: str) -> Element:
     elements = {
         "status": "finished" if has_ended else codes.VISIT_STATUSES.get(trigger),
         "class": builder.one(pv1, 2, datatypes.patient_class),
-        "participant": [{"individual": each} for each in doctors],
+        "participant": [{"individual": doctor} for doctor in doctors],
         "location": [{"location": {"display": builder.one(pv1, 3, datatypes.place)}}],
         "serviceType": builder.concept(pv1, 10),
         "hospitalization.admitSource": builder.concept(pv1, 14),

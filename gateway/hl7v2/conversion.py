@@ -22,13 +22,13 @@ from node.operator.hl7_senders import NEVER_IGNORED, Sender
 
 MERGES: Final = ("ADT^A34", "ADT^A40", "ADT^A47")
 _PERSONS_MAX: Final = 16
-_ADMISSIONS: Final = [f"ADT^A{each:02}" for each in (*range(1, 9), 11, 12, 13, 28, 31, 38, 60)]
+_ADMISSIONS: Final = [f"ADT^A{number:02}" for number in (*range(1, 9), 11, 12, 13, 28, 31, 38, 60)]
 _ONLY_GOODS: Final = ("RAS^O01", "RAS^O17", "RDS^O01", "RDS^O13", "RGV^O01", "RGV^O15")
 """Administrations and dispensings, of which only the lots and barcodes are kept, for recalls."""
 _MAPPERS: Final = {
     **dict.fromkeys(_ONLY_GOODS, warn_of_doses),
     **dict.fromkeys(_ADMISSIONS, add_admission),
-    **dict.fromkeys((f"MDM^T{each:02}" for each in range(1, 12)), add_document),
+    **dict.fromkeys((f"MDM^T{number:02}" for number in range(1, 12)), add_document),
     "ORU^R01": add_reports,
     "VXU^V04": add_vaccinations,
     "RDE^O01": add_prescriptions,
@@ -37,7 +37,7 @@ _MAPPERS: Final = {
 _COMMANDS: Final = {
     "ADT^A29": "erasure request",
     "ADT^A23": "erasure request",
-    **dict.fromkeys((f"ADT^A{each}" for each in (37, 43, 44, 45)), "patient separate"),
+    **dict.fromkeys((f"ADT^A{number}" for number in (37, 43, 44, 45)), "patient separate"),
 }
 """The gateway rejects HL7 v2 events that staff must apply by hand. This maps each such event to the
 `medlock` command that the error message suggests. The default is `patient merge`."""
@@ -96,7 +96,7 @@ def _persons(builder: Builder, message: Message, event: str) -> tuple[Person, ..
     if len(groups) > (_PERSONS_MAX if event == "ADT^A40" else 1):
         text = "the message is about too many patients; send one message for each"
         raise Rejected(groups[1].header.problem("hl7v2.several_patients", text))
-    if event in MERGES and any(len(each.all("MRG")) > 1 for each in groups):
+    if event in MERGES and any(len(group.all("MRG")) > 1 for group in groups):
         text = "a PID is followed by several MRG segments; repeat the PID before each"
         raise Rejected(message.first("MRG").problem("hl7v2.malformed", text))
-    return tuple(person(builder, each, is_merge=event in MERGES) for each in groups)
+    return tuple(person(builder, group, is_merge=event in MERGES) for group in groups)

@@ -32,7 +32,9 @@ _CLINICAL_FIELDS: Final[dict[str, tuple[int, ...]]] = {
 def unmapped(message: Message) -> list[Problem]:
     """Returns a warning that names the unmapped parts of the converted `message`, if it has any.
     One warning names them all, because an acknowledgment has room for only a few."""
-    places = list(dict.fromkeys(it for each in message.segments for it in _unread(each)))
+    places = list(
+        dict.fromkeys(place for segment in message.segments for place in _unread(segment))
+    )
     if not places:
         return []
     names = ", ".join(places[:_PLACES_MAX]) + (" and more" if places[_PLACES_MAX:] else "")

@@ -26,7 +26,9 @@ class Credentials:
     def __init__(self, senders: Iterable[Sender], directory: Path, tls: TlsFiles | None) -> None:
         self.senders = tuple(senders)
         self._files = {
-            each.name: directory / each.certificate for each in self.senders if each.certificate
+            sender.name: directory / sender.certificate
+            for sender in self.senders
+            if sender.certificate
         }
         self._tls = tls
         self._changed = self._change_times()
@@ -56,9 +58,9 @@ class Credentials:
     def _change_times(self) -> list[int]:
         own = () if self._tls is None else (self._tls.certificate, self._tls.key)
         times = []
-        for each in (*own, *self._files.values()):
+        for path in (*own, *self._files.values()):
             with suppress(OSError):  # `_load` reports a file that is missing or unreadable.
-                times.append(each.stat().st_ctime_ns)
+                times.append(path.stat().st_ctime_ns)
         return times
 
     def _load(self) -> tuple[ssl.SSLContext | None, dict[tuple[bytes, str | None], Sender]]:

@@ -163,7 +163,7 @@ def words(field: Field) -> str:
     parts = re.split(
         f"[{re.escape(field.encoding.component + field.encoding.subcomponent)}]", field.raw
     )
-    return " ".join(field.encoding.unescape(each) for each in parts if each)
+    return " ".join(field.encoding.unescape(part) for part in parts if part)
 
 
 def staff(field: Field) -> Element:
@@ -204,7 +204,10 @@ def human_name(field: Field) -> Element:
 def address(field: Field) -> Element:
     street = field.component(1, 1)
     street = " ".join(
-        [street, *(it for n in (2, 3) if (it := field.component(1, n)) not in street)]
+        [
+            street,
+            *(street_part for n in (2, 3) if (street_part := field.component(1, n)) not in street),
+        ]
     )
     names = ("city", "state", "postalCode", "country")
     return {
@@ -215,7 +218,7 @@ def address(field: Field) -> Element:
 
 
 def contact_point(field: Field, use: str) -> Element:
-    if email := next((each for each in map(field.component, (4, 1)) if "@" in each), None):
+    if email := next((text for text in map(field.component, (4, 1)) if "@" in text), None):
         return {"system": "email", "value": email, "use": use}
     parts = " ".join(filter(None, map(field.component, (5, 6, 7, 8))))
     value = field.component(1) or field.component(12) or parts

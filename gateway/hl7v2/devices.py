@@ -29,12 +29,15 @@ def has_unread_goods(segment: Segment) -> bool:
 
 def goods_part(obx: Segment) -> str:
     """Returns the `result_part` of a result's code or one of its alternatives."""
-    return next(filter(None, (result_part(it) for it, _ in _codes(obx, 3))), "")
+    return next(filter(None, (result_part(code) for code, _ in _codes(obx, 3))), "")
 
 
 def _codes(segment: Segment, position: int) -> list[tuple[str, str]]:
     """Returns (code, system) of a field and its alternatives. Many senders put their own first."""
-    return [(segment.value(position, it), segment.value(position, it + 2)) for it in (1, 4, 10)]
+    return [
+        (segment.value(position, component), segment.value(position, component + 2))
+        for component in (1, 4, 10)
+    ]
 
 
 def _drug_gtins(segment: Segment) -> list[str]:
@@ -45,8 +48,8 @@ def _drug_gtins(segment: Segment) -> list[str]:
 def with_drug(used: Element, segment: Segment) -> list[Element]:
     """Returns the `GOODS_USED` extension `used`, and a copy with each GTIN of the segment's drug.
     The original stays, because the lot may be that of an ingredient."""
-    parts = ({"url": "identifier", "valueString": it} for it in _drug_gtins(segment))
-    return [used, *(used | {"extension": [it, *used["extension"]]} for it in parts)]
+    parts = ({"url": "identifier", "valueString": gtin} for gtin in _drug_gtins(segment))
+    return [used, *(used | {"extension": [part, *used["extension"]]} for part in parts)]
 
 
 def coded_goods(segment: Segment) -> Iterator[Element]:
@@ -60,7 +63,11 @@ def coded_goods(segment: Segment) -> Iterator[Element]:
     elif segment.name == "OBX" and (name := goods_part(segment)):
         is_withdrawn = segment.value(11) in ("D", "W")
         texts = (
-            [] if is_withdrawn else [it.component() or words(it) for it in segment.repetitions(5)]
+            []
+            if is_withdrawn
+            else [
+                repetition.component() or words(repetition) for repetition in segment.repetitions(5)
+            ]
         )
     for text in filter(str.strip, texts):
         yield {"url": GOODS_USED, "extension": [{"url": name, "valueString": text}]}
@@ -81,10 +88,12 @@ def unread_goods(segments: Iterable[Segment]) -> Iterator[Element]:
     for segment in filter(has_unread_goods, segments):
         position, details = BARCODE_FIELDS.get(segment.name), _DETAILS.get(segment.name, {})
         barcodes = segment.repetitions(position) if position else []
-        goods = [[("identifier", identity(it))] for it in barcodes] or [[]]
+        goods = [[("identifier", identity(barcode))] for barcode in barcodes] or [[]]
         for name, at in details.items():
             read = identity if name == "identifier" else words
-            goods[0] += [(name, read(it)) for it in segment.repetitions(at)]
-        for each in goods:
-            if parts := [{"url": name, "valueString": text} for name, text in each if text.strip()]:
+            goods[0] += [(name, read(repetition)) for repetition in segment.repetitions(at)]
+        for stated in goods:
+            if parts := [
+                {"url": name, "valueString": text} for name, text in stated if text.strip()
+            ]:
                 yield {"url": GOODS_USED, "extension": parts}

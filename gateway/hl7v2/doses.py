@@ -41,10 +41,10 @@ class Dose(NamedTuple):
         return has_lots and set(map(canonical, other.goods)) <= set(map(canonical, self.goods))
 
     def repeats(self, doses: Sequence[Dose]) -> bool:
-        ordered = (it for it in doses if self.order in ("", it.order))
+        ordered = (dose for dose in doses if self.order in ("", dose.order))
         # Without a lot, a new GTIN may be that of another product.
-        alike = (it for it in ordered if self.lots or self.code in ("", it.code))
-        return any(it.is_given and it.includes(self) for it in alike)
+        alike = (dose for dose in ordered if self.lots or self.code in ("", dose.code))
+        return any(dose.is_given and dose.includes(self) for dose in alike)
 
 
 _ERASED: Final = Dose("erased", "", _GIVEN, ["erased"], [], "")
@@ -53,8 +53,10 @@ _ERASED: Final = Dose("erased", "", _GIVEN, ["erased"], [], "")
 
 def goods_code(concept: Value) -> str:
     """Returns the barcode, or else the GTIN, among the codes of a vaccine. It is `""` if none."""
-    codings = (it for _, it in objects_at({"code": concept}, ("code.coding",)))
-    codes = (str(it.get("code")) for it in codings if any(goods_in({"code": {"coding": it}})))
+    codings = (coding for _, coding in objects_at({"code": concept}, ("code.coding",)))
+    codes = (
+        str(coding.get("code")) for coding in codings if any(goods_in({"code": {"coding": coding}}))
+    )
     return max(codes, key=len, default="")
 
 
@@ -68,13 +70,13 @@ def divide(
     known, is_unclear = list(map(_stored_doses, stored)), False
     shares: list[list[Dose]] = [[] for _ in stored]
     for new in sent:
-        distinct = {repr(it): it for each in known for it in each}
+        distinct = {repr(dose): dose for held in known for dose in held}
         doses = [*distinct.values(), *([_ERASED] if has_erased else ())]
         fits, applied = [] if new.is_addition else _corrected(doses, new, sent), new
-        targets = [at for at, each in enumerate(known) if len(fits) == 1 and fits[0] in each]
+        targets = [at for at, held in enumerate(known) if len(fits) == 1 and fits[0] in held]
         if not targets:
-            targets = [next((at for at, each in enumerate(known) if new.repeats(each)), 0)]
-            if not new.is_addition and any(it.is_given for it in doses):
+            targets = [next((at for at, held in enumerate(known) if new.repeats(held)), 0)]
+            if not new.is_addition and any(dose.is_given for dose in doses):
                 is_unclear, applied = True, new._replace(action="")
                 targets = targets if new.is_given else []
         for at in targets:
@@ -88,13 +90,13 @@ def with_doses(changes: Resource, sent: Sequence[Dose], stored: Resource) -> tup
     of them may have meant a dose that stays."""
     doses = _stored_doses(stored)
     is_unclear = False
-    for each in sent:
-        is_unclear |= not _add(doses, each, sent)
-    is_given = any(each.is_given for each in doses)
-    if is_given and not any(each.is_given for each in sent):
-        changes = {name: each for name, each in changes.items() if name == "identifier"}
+    for dose in sent:
+        is_unclear |= not _add(doses, dose, sent)
+    is_given = any(dose.is_given for dose in doses)
+    if is_given and not any(dose.is_given for dose in sent):
+        changes = {name: change for name, change in changes.items() if name == "identifier"}
     after = _summary(doses, goods_code((stored | changes).get("vaccineCode")))
-    if is_given and any(each.status == "not-done" for each in (*doses, *sent)):
+    if is_given and any(dose.status == "not-done" for dose in (*doses, *sent)):
         after["statusReason"] = None
     goods = after.pop("extension", goods_used(changes) or goods_used(stored))
     extensions = [*(goods if isinstance(goods, list) else ()), *map(_extension, doses)]
@@ -103,7 +105,7 @@ def with_doses(changes: Resource, sent: Sequence[Dose], stored: Resource) -> tup
 
 def _add(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> bool:
     """Applies `new` to `doses`. Returns False if it is neither a new dose nor corrects one."""
-    has_new_code = new.code not in ("", *(it.code for it in doses))
+    has_new_code = new.code not in ("", *(dose.code for dose in doses))
     says_nothing = not (new.status or new.lots or new.goods or has_new_code)
     if doses and new.action in ("", "U") and says_nothing:
         return True
@@ -116,7 +118,7 @@ def _add(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> bool:
     if len(fits) == 1:
         doses.remove(old := fits[0])
         # A lot such as UNKNOWN corrects nothing, but a real one can look like that too.
-        kept = old.lots if all(it and is_placeholder(it) for it in new.lots) else ()
+        kept = old.lots if all(lot and is_placeholder(lot) for lot in new.lots) else ()
         new = Dose(
             old.order or new.order,
             new.action,
@@ -127,44 +129,52 @@ def _add(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> bool:
         )
     if (new := new._replace(lots=[*filter(None, new.lots)])) not in doses:
         doses.append(new)
-    return len(fits) == 1 or not any(it.is_given for it in doses if it is not new)
+    return len(fits) == 1 or not any(dose.is_given for dose in doses if dose is not new)
 
 
 def _corrected(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> list[Dose]:
     """Returns the doses that `new`, which is an update, a deletion or not given, may be about."""
-    ordered = [it for it in doses if new.order and it.order == new.order]
+    ordered = [dose for dose in doses if new.order and dose.order == new.order]
     if not ordered and new.action not in ("U", "D"):
         return []
-    live = [it for it in ordered or doses if it.action != "D"]
+    live = [dose for dose in ordered or doses if dose.action != "D"]
     if new.order and not (ordered or new.is_given or new.lots or new.goods):
         # Nothing connects it to a lot that was given under another order number.
-        live = [it for it in live if not (it.order and it.is_given and (it.lots or it.goods))]
-    fits = [it for it in live if it.includes(new)]
+        live = [
+            dose
+            for dose in live
+            if not (dose.order and dose.is_given and (dose.lots or dose.goods))
+        ]
+    fits = [dose for dose in live if dose.includes(new)]
     if not fits:  # Another lot is a correction, unless the message has more RXAs for that dose.
-        is_alone = sum(it.order == new.order or not ordered for it in sent) == 1
+        is_alone = sum(dose.order == new.order or not ordered for dose in sent) == 1
         may_replace = is_alone and (new.is_given or (ordered and new.action in ("U", "D")))
-        bare = [it for it in live if not (it.lots or it.goods) and it.code in ("", new.code)]
+        bare = [
+            dose for dose in live if not (dose.lots or dose.goods) and dose.code in ("", new.code)
+        ]
         fits = live if may_replace else bare
-    alike = [it for it in fits if new.status in ("", it.status or _GIVEN)]
+    alike = [dose for dose in fits if new.status in ("", dose.status or _GIVEN)]
     return alike if alike or (new.action == "D" and not ordered) else fits
 
 
 def _summary(doses: Sequence[Dose], code: str) -> Resource:
     """Returns what `doses` say about an Immunization whose vaccine has this `goods_code`."""
-    if given := [each for each in doses if each.is_given]:
-        lots = dict.fromkeys(lot for each in given for lot in each.lots)
-        used = [it for each in given for it in each.goods]
+    if given := [dose for dose in doses if dose.is_given]:
+        lots = dict.fromkeys(lot for dose in given for lot in dose.lots)
+        used = [extension for dose in given for extension in dose.goods]
         # The code is that of the latest RXA, and must not hide another dose's product.
-        if {each.code for each in given} != {code}:
-            stated = ((each.code, it, "") for each in given for it in each.lots or [""])
+        if {dose.code for dose in given} != {code}:
+            stated = ((dose.code, lot, "") for dose in given for lot in dose.lots or [""])
             used += map(as_used, filter(any, stated))
-        goods: list[Value] = [*{canonical(it): it for it in used}.values()]
+        goods: list[Value] = [*{canonical(extension): extension for extension in used}.values()]
         return {"status": _GIVEN, "lotNumber": ", ".join(lots) or None, "extension": goods}
-    return {"status": "not-done" if any(it.action != "D" for it in doses) else "entered-in-error"}
+    return {
+        "status": "not-done" if any(dose.action != "D" for dose in doses) else "entered-in-error"
+    }
 
 
 def _extension(dose: Dose) -> Resource:
-    texts = [*zip(Dose._fields, dose[:3], strict=False), *(("lot", it) for it in dose.lots)]
+    texts = [*zip(Dose._fields, dose[:3], strict=False), *(("lot", lot) for lot in dose.lots)]
     texts.append(("code", dose.code))
     parts: list[Value] = [part(name, valueString=text) for name, text in texts if text]
     return {"url": DOSE, "extension": [*parts, *dose.goods]}
@@ -173,24 +183,28 @@ def _extension(dose: Dose) -> Resource:
 def _stored_doses(stored: Resource) -> list[Dose]:
     """Returns the listed doses, unless a FHIR client has since said otherwise."""
     doses = []
-    for _, each in objects_at(stored, ("extension",)):
-        if each.get("url") == DOSE:
+    for _, extension in objects_at(stored, ("extension",)):
+        if extension.get("url") == DOSE:
             parts = [
-                (it["url"], it.get("valueString")) for _, it in objects_at(each, ("extension",))
+                (part["url"], part.get("valueString"))
+                for _, part in objects_at(extension, ("extension",))
             ]
             names = ("order", "action", "status", "code")
-            order, action, status, code = (str(dict(parts).get(it) or "") for it in names)
+            order, action, status, code = (str(dict(parts).get(name) or "") for name in names)
             lots = [str(text) for name, text in parts if name == "lot"]
-            doses.append(Dose(order, action, status, lots, goods_used(each), code))
+            doses.append(Dose(order, action, status, lots, goods_used(extension), code))
     current = stored | {"extension": [*(goods := goods_used(stored))]}
     code = goods_code(stored.get("vaccineCode"))
     # A client that changes only the code leaves the doses their order numbers.
-    for listed in (doses, [it._replace(code=code) for it in doses]):
+    for listed in (doses, [dose._replace(code=code) for dose in doses]):
         summary = _summary(listed, code)
-        if not stored or (listed and all(current.get(it) == to for it, to in summary.items())):
+        if not stored or (listed and all(current.get(name) == to for name, to in summary.items())):
             return listed
     lots = [*filter(None, str(stored.get("lotNumber") or "").split(", "))]
     if stored.get("status") != _GIVEN:
         action = "U" if stored.get("status") == "not-done" else "D"
         return [Dose("", action, "not-done" if action == "U" else "", lots, goods, code)]
-    return [Dose("", "", _GIVEN, each, goods, code) for each in [[it] for it in lots] or [[]]]
+    return [
+        Dose("", "", _GIVEN, dose_lots, goods, code)
+        for dose_lots in [[lot] for lot in lots] or [[]]
+    ]

@@ -45,7 +45,7 @@ def another_person(elements: Sequence[str]) -> Rejected:
     `elements` names the conflicting details, such as `birthDate`."""
     text = f"the message and a known patient conflict in {', '.join(elements) or 'their details'}; "
     text += "check the patient number, or have staff correct the Patient and send the message again"
-    field = next((_FIELDS[each] for each in elements if each in _FIELDS), 3)
+    field = next((_FIELDS[element] for element in elements if element in _FIELDS), 3)
     return Rejected(Problem(CONTRADICTED, text, "PID", field))
 
 
@@ -81,9 +81,9 @@ def find_patient(
 def _patient_in_use(store: ResourceStore, state: DecodedState, record: bytes) -> bytes:
     patient = survivor(state, owner_of(record))
     entries = filter(
-        None, (store.persons.entry(it) for it, _ in store.persons.patients_of(patient))
+        None, (store.persons.entry(record) for record, _ in store.persons.patients_of(patient))
     )
-    usual = [each.record for each in entries if each.category != emergency_summary(patient)]
+    usual = [entry.record for entry in entries if entry.category != emergency_summary(patient)]
     return record if record in usual or not usual else usual[0]
 
 
@@ -106,31 +106,37 @@ def left_behind(store: ResourceStore, resources: Sequence[Converted], patient: b
     found = {
         record
         for link in person.links(patient, "separated")
-        for each in resources
-        for suffix, key in (("", each.key), ("", each.parent), (SERIES, each.fact.series))
+        for resource in resources
+        for suffix, key in (
+            ("", resource.key),
+            ("", resource.parent),
+            (SERIES, resource.fact.series),
+        )
         if key
         for record in index.own_with_identifier(
-            each.type, each.key_system + suffix, key, link.other
+            resource.type, resource.key_system + suffix, key, link.other
         )
     }
     reports = index.entries([*found], "DiagnosticReport").values() if found else ()
-    results = (to_record(name) for it in reports for _, name in it.references.get("result", ()))
+    results = (
+        to_record(name) for report in reports for _, name in report.references.get("result", ())
+    )
     return found.union(filter(None, results))
 
 
 def allergies(store: ResourceStore, known: Known) -> list[bytes]:
     """Returns the IDs of this organization's AllergyIntolerance records of the patient `known`."""
     found = store.record_index.own_of_type(pseudonyms(store, known), "AllergyIntolerance")
-    return [each for each in found if is_own(store, each)]
+    return [record for record in found if is_own(store, record)]
 
 
 def readings(store: ResourceStore, report: Resource, known: Known | None) -> set[bytes]:
     """Returns the IDs of the readings that a long `report` names only by an identifier."""
     found, owners = set[bytes](), pseudonyms(store, known)
-    for _, each in objects_at(report, ("result.identifier",)):
-        if (system := str(each.get("system"))).endswith(PARENT):
+    for _, identifier in objects_at(report, ("result.identifier",)):
+        if (system := str(identifier.get("system"))).endswith(PARENT):
             found.update(
-                own_records(store, ("Observation", system, str(each.get("value"))), owners)
+                own_records(store, ("Observation", system, str(identifier.get("value"))), owners)
             )
     return found
 
@@ -171,20 +177,22 @@ def renumbering(
     """
     stored = details(patient)
     held = (*stored.numbers, *stored.former)
-    new = {each for each in (*person.numbers, *person.prior) if format_number(*each) not in held}
-    taken = {each for each in new if find_patient(store, [each], person.patient)}
+    new = {
+        number for number in (*person.numbers, *person.prior) if format_number(*number) not in held
+    }
+    taken = {number for number in new if find_patient(store, [number], person.patient)}
     if not person.prior or not taken.isdisjoint(person.numbers) or (is_late and new == taken):
         return None
-    return replace(person, prior=tuple(each for each in person.prior if each not in taken))
+    return replace(person, prior=tuple(number for number in person.prior if number not in taken))
 
 
 def renumbered(patient: Resource, person: Person) -> Resource:
     """Returns the resource `patient` with the patient numbers from `person`, a message's patient.
     The current numbers are marked as in use, and the prior ones as old."""
     found = {
-        (each.get("system"), each.get("value")): each
+        (identifier.get("system"), identifier.get("value")): identifier
         for resource in (person.patient.resource, patient)
-        for _, each in objects_at(resource, ("identifier",))
+        for _, identifier in objects_at(resource, ("identifier",))
     }
     for system, value in (*person.prior, *person.numbers):
         identifier = found.get((system, value), {"system": system, "value": value})
@@ -192,8 +200,8 @@ def renumbered(patient: Resource, person: Person) -> Resource:
             found[system, value] = {**identifier, "use": "old"}
         elif identifier.get("use") == "old":
             found[system, value] = {**identifier, "use": "usual"}
-    before = [each for _, each in objects_at(patient, ("identifier",))]
-    is_same = all(each in before for each in found.values())
+    before = [identifier for _, identifier in objects_at(patient, ("identifier",))]
+    is_same = all(identifier in before for identifier in found.values())
     return patient if is_same else {**patient, "identifier": list(found.values())}
 
 

@@ -106,13 +106,13 @@ class Matcher:
         Raises `Rejected` if one of them fits several records, or several fit one."""
         last_of_their_kind = self._find_by_key(resources) if self._ids else []
         taken = set(self._found.values())
-        for each in resources if self._ids else ():
-            if each.placeholder not in self._found and (fits := self._fitting(each, taken)):
+        for resource in resources if self._ids else ():
+            if resource.placeholder not in self._found and (fits := self._fitting(resource, taken)):
                 if len(fits) > 1:
                     raise Rejected(UNCLEAR)
                 if not is_own(self._store, fits[0]):
                     raise Busy("gateway.behind", "the gateway is still erasing or moving a record")
-                self._found[each.placeholder] = fits[0]
+                self._found[resource.placeholder] = fits[0]
         self._find_in_reports(resources)
         self._check_sections()
         for sent in last_of_their_kind:
@@ -270,10 +270,10 @@ class Matcher:
     def _of_same_test(self, sent: Converted, stored: _Entries) -> _Entries:
         new, series = self._extractor.entry(sent.resource), self._with(sent.type, sent.fact.series)
         return {
-            record: each
-            for record, each in stored.items()
+            record: entry
+            for record, entry in stored.items()
             if owner_of(record) in self._ids
-            if record in series or (_may_adopt(sent, each) and _has_same_code(new, each))
+            if record in series or (_may_adopt(sent, entry) and _has_same_code(new, entry))
         }
 
     def with_key(self, converted: Converted, key: str) -> bytes | None:
@@ -291,7 +291,11 @@ class Matcher:
             return record
         self.check_unused(replace(document, key=document.parent))
         numbers = objects_at(document.changes, ("relatesTo.target.identifier",))
-        found = (it for _, each in numbers for it in self._with(document.type, str(each["value"])))
+        found = (
+            record
+            for _, number in numbers
+            for record in self._with(document.type, str(number["value"]))
+        )
         return min(found, default=None)
 
     def check_unused(self, new: Converted) -> None:
@@ -303,7 +307,7 @@ class Matcher:
             return
         name = (new.key_system + SERIES, series) if series else (new.key_system, new.key)
         found = own_records(self._store, (new.type, *name), (b"",))
-        others = self._entries(each for each in found if owner_of(each) not in self._ids)
+        others = self._entries(record for record in found if owner_of(record) not in self._ids)
         if not all(map(self._is_withdrawn, others.values())):
             text = f"the key of this {new.type} belongs to another patient; check the patient "
             text += "number and the number of the visit, order or document, or withdraw it first"
@@ -311,12 +315,14 @@ class Matcher:
 
     def _is_withdrawn(self, entry: Entry) -> bool:
         results = self._entries(_targets(entry, "result")).values() or [entry]
-        return _status(entry) in _WITHDRAWN or all(_status(it) in _WITHDRAWN for it in results)
+        return _status(entry) in _WITHDRAWN or all(
+            _status(result) in _WITHDRAWN for result in results
+        )
 
     def _has_only_bare_keys(self, sent: Converted) -> bool:
         """Returns whether nothing in the series of `sent` has a collection time or drug."""
         stored = self._entries(self._with(sent.type, sent.fact.series)).values()
-        return all(_is_bare(each) for each in stored)
+        return all(_is_bare(entry) for entry in stored)
 
     def _fitting(self, sent: Converted, taken: set[bytes]) -> list[bytes]:
         """Returns the records, other than `taken`, that `sent` may be about."""
@@ -329,13 +335,17 @@ class Matcher:
             self.with_neighbors.add(sent.placeholder)
             return _fitting_orders(sent, new, stored)
         if sent.type == "Immunization":
-            stored = {it: each for it, each in stored.items() if _overlaps(new, each)}
+            stored = {record: entry for record, entry in stored.items() if _overlaps(new, entry)}
         if sent.type == "Condition":
             visit = self._linked(sent, "encounter")
             if "encounter" in sent.changes and not visit:
                 return []
-            stored = {it: e for it, e in stored.items() if _targets(e, "encounter") == visit}
-        return [it for it, each in stored.items() if not _has_other_code(new, each)]
+            stored = {
+                record: entry
+                for record, entry in stored.items()
+                if _targets(entry, "encounter") == visit
+            }
+        return [record for record, entry in stored.items() if not _has_other_code(new, entry)]
 
     def _candidates(self, sent: Converted) -> set[bytes]:
         """Returns the records in the series of `sent`, and those with its number or code that its
@@ -350,12 +360,14 @@ class Matcher:
             if kind == "Observation":
                 reports = self._with("DiagnosticReport", number)
                 reports = reports - self._with("DiagnosticReport", fact.report)
-                for each in self._entries(reports).values():
-                    found |= set() if _has_series(each) else _targets(each, "result")
+                for report in self._entries(reports).values():
+                    found |= set() if _has_series(report) else _targets(report, "result")
         if fact.by_code:
             for token in _codes(self._extractor.entry(sent.resource)):
                 coded = self._entries(self._with(kind, token[1], _CODES.get(kind, "code")))
-                found |= {it for it, each in coded.items() if token[0] and token in _codes(each)}
+                found |= {
+                    record for record, entry in coded.items() if token[0] and token in _codes(entry)
+                }
         others = {
             record
             for record, entry in self._entries(found - series).items()
@@ -368,10 +380,12 @@ class Matcher:
 
     def _fitting_results(self, sent: Converted, new: Entry, stored: _Entries) -> list[bytes]:
         results, time = self._linked(sent, "result"), _time(new)
-        listing = [it for it, each in stored.items() if results & _targets(each, "result")]
-        listing = [it for it in listing if not _is_other_draw(new, stored[it])]
+        listing = [
+            record for record, entry in stored.items() if results & _targets(entry, "result")
+        ]
+        listing = [record for record in listing if not _is_other_draw(new, stored[record])]
         stored = self._of_same_test(sent, stored)
-        same = [it for it, each in stored.items() if _time(each)[:1] == time[:1]]
+        same = [record for record, entry in stored.items() if _time(entry)[:1] == time[:1]]
         if time and same:
             return same
         if "result" in sent.changes and _status(new) != "cancelled":
@@ -382,13 +396,21 @@ class Matcher:
                 return list(stored)
         elif sent.fact.amends:
             self.with_neighbors |= {sent.placeholder} if stored else set()
-            return [it for it, each in stored.items() if not _is_other_draw(new, each)]
+            return [record for record, entry in stored.items() if not _is_other_draw(new, entry)]
         if not time and _status(new) == "registered" and len(stored) == 1:
             return list(stored)
-        return same or [it for it, e in stored.items() if not _time(e) and _status(e) in PENDING]
+        return same or [
+            record
+            for record, entry in stored.items()
+            if not _time(entry) and _status(entry) in PENDING
+        ]
 
     def _linked(self, sent: Converted, element: str) -> set[bytes]:
-        return {self._found[each] for each in _references(sent, element) if each in self._found}
+        return {
+            self._found[reference]
+            for reference in _references(sent, element)
+            if reference in self._found
+        }
 
     def _with_token(self, kind: str, value: str, parameter: str = "identifier") -> set[bytes]:
         index = self._store.record_index
@@ -410,7 +432,7 @@ def _is_section(result: Entry) -> bool:
 
 
 def _references(sent: Converted, element: str) -> set[str]:
-    return {str(each.get("reference")) for _, each in objects_at(sent.changes, (element,))}
+    return {str(target.get("reference")) for _, target in objects_at(sent.changes, (element,))}
 
 
 def _may_adopt(sent: Converted, entry: Entry) -> bool:
@@ -425,11 +447,19 @@ def _may_adopt(sent: Converted, entry: Entry) -> bool:
 
 
 def _fitting_orders(sent: Converted, new: Entry, stored: _Entries) -> list[bytes]:
-    if same := [it for it, each in stored.items() if _has_same_code(new, each)]:
+    if same := [record for record, entry in stored.items() if _has_same_code(new, entry)]:
         return same
     if not sent.fact.amends:
-        return [it for it, each in stored.items() if _is_bare(each) or _is_unplaced(sent, each)]
-    fits = [it for it, e in stored.items() if sent.fact.changes_drug or not _is_other_drug(new, e)]
+        return [
+            record
+            for record, entry in stored.items()
+            if _is_bare(entry) or _is_unplaced(sent, entry)
+        ]
+    fits = [
+        record
+        for record, entry in stored.items()
+        if sent.fact.changes_drug or not _is_other_drug(new, entry)
+    ]
     if not fits:
         raise Rejected(UNCLEAR)
     return fits
@@ -440,7 +470,7 @@ def _is_unplaced(sent: Converted, order: Entry) -> bool:
 
 
 def _is_other_drug(first: Entry, second: Entry) -> bool:
-    are_named = all(_codes(each) or _names(each) for each in (first, second))
+    are_named = all(_codes(entry) or _names(entry) for entry in (first, second))
     return are_named and not _has_same_code(first, second)
 
 
@@ -524,14 +554,14 @@ def _loses_goods(sent: Converted, stored: Resource) -> bool:
 def _goods_in_value(result: Resource) -> set[str]:
     """Returns the GTINs, lots and serial numbers that are the value of an Observation."""
     stated = goods_in({"code": result.get("code"), **value_of(result)})
-    return {fold_code(it) for goods in stated for it in goods if not is_placeholder(it)}
+    return {fold_code(code) for goods in stated for code in goods if not is_placeholder(code)}
 
 
 def _has_other_number(sent: Converted, stored: Resource) -> bool:
     numbers = {
-        (str(kind.get("code")), str(each.get("value")))
-        for _, each in objects_at(stored, ("identifier",))
-        for _, kind in objects_at(each, ("type.coding",))
+        (str(kind.get("code")), str(identifier.get("value")))
+        for _, identifier in objects_at(stored, ("identifier",))
+        for _, kind in objects_at(identifier, ("type.coding",))
     }
     return any(kind in dict(numbers) for kind, _ in sent.fact.numbers.items() - numbers)
 
@@ -547,13 +577,15 @@ def _time(entry: Entry) -> tuple[int, ...]:
 def _overlaps(first: Entry, second: Entry) -> bool:
     """Returns whether both have a time that gives at least the day, and the times overlap."""
     times = (_time(first), _time(second))
-    if not all(each and each[1] - each[0] < 2 * DAY_MS for each in times):
+    if not all(span and span[1] - span[0] < 2 * DAY_MS for span in times):
         return False
     return max(low for low, _ in times) < min(high for _, high in times)
 
 
 def _targets(entry: Entry, parameter: str) -> set[bytes]:
-    return {it for _, name in entry.references.get(parameter, ()) if (it := to_record(name))}
+    return {
+        record for _, name in entry.references.get(parameter, ()) if (record := to_record(name))
+    }
 
 
 def _is_current_allergy(entry: Entry) -> bool:

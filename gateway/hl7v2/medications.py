@@ -60,7 +60,7 @@ def _add_vaccination(builder: Builder, group: Message, orc: Segment, options: El
     day = builder.one(rxa, 3, datatypes.date)
     key = key_of(vaccine, required(day if isinstance(day, str) else "", rxa, 3, "date"))
     status = builder.code(rxa, 20, codes.VACCINATION_STATUSES)
-    lots = [""] if rxa.is_null(15) else [it for it in builder.each(rxa, 15, words) if it.strip()]
+    lots = [""] if rxa.is_null(15) else [lot for lot in builder.each(rxa, 15, words) if lot.strip()]
     if not status and identity(rxa.field(18)):
         if not all(map(is_placeholder, lots)):
             text = "the dose has both a lot and a reason for refusal; say in RXA-20 if it was given"
@@ -74,7 +74,7 @@ def _add_vaccination(builder: Builder, group: Message, orc: Segment, options: El
         "patient": builder.patient,
         "occurrenceDateTime": builder.time(rxa, 3) or day,
         "primarySource": builder.one(rxa, 9, lambda field: field.component() == "00"),
-        "performer": [{"actor": each} for each in builder.each(rxa, 10, datatypes.staff)],
+        "performer": [{"actor": performer} for performer in builder.each(rxa, 10, datatypes.staff)],
         "lotNumber": ", ".join(lots),
         "expirationDate": builder.one(rxa, 16, datatypes.date),
         "manufacturer": {"display": builder.one(rxa, 17, datatypes.label)},
@@ -145,9 +145,9 @@ def _add_prescription(builder: Builder, order: Message) -> None:
         "requester": builder.one(orc, 12, datatypes.staff),
         "dosageInstruction": _dosages(builder, encoded, order) if rxe.sequence else None,
         "dispenseRequest.quantity": builder.one(
-            rxe, 10, lambda it: quantity(it.text(), rxe.field(11))
+            rxe, 10, lambda amount: quantity(amount.text(), rxe.field(11))
         ),
-        "note": [{"text": each} for each in (comment(order.split("OBX")[0]), *ingredients)],
+        "note": [{"text": note} for note in (comment(order.split("OBX")[0]), *ingredients)],
     }
     requested = datatypes.label(order.first("RXO").field(1)) or UNNAMED
     defaults = {
@@ -157,7 +157,11 @@ def _add_prescription(builder: Builder, order: Message) -> None:
     if isinstance(authored := builder.time(orc, 9), str):  # Later messages have a new ORC-9.
         defaults["authoredOn"] = authored
     fact = Fact(
-        {kind: it for kind, it in (("PLAC", number), ("FILL", orc.value(3))) if it},
+        {
+            kind: order_number
+            for kind, order_number in (("PLAC", number), ("FILL", orc.value(3)))
+            if order_number
+        },
         amends=control != "NW",
         changes_drug=control in ("XO", "XX", "XR"),
         series=key_of(number, orc.value(2, 2)),
@@ -181,7 +185,7 @@ def _dosages(builder: Builder, encoded: Message, order: Message) -> list[Element
         or [*map(_as_segment, order.header.repetitions(7))]
         or [order.first("TQ1")]
     )
-    dosages = [_timed_dosage(builder, each) for each in timings]
+    dosages = [_timed_dosage(builder, timing) for timing in timings]
     details = dosages[0]["additionalInstruction"]
     low, high, unit = rxe.value(3), rxe.value(4), rxe.field(5)
     dose: Element = {}
@@ -209,9 +213,9 @@ def _dosages(builder: Builder, encoded: Message, order: Message) -> list[Element
 
 def _details(segment: Segment, names: dict[int, str]) -> list[Element]:
     return [
-        {"text": f"{name}: {words(each)}"}
+        {"text": f"{name}: {words(repetition)}"}
         for position, name in names.items()
-        for each in segment.repetitions(position)
+        for repetition in segment.repetitions(position)
     ]
 
 
@@ -249,7 +253,7 @@ def _bounds(builder: Builder, tq1: Segment) -> Element:
 
 
 def _timed_dosage(builder: Builder, tq1: Segment) -> Element:
-    pattern = ", ".join(words(each) for each in tq1.repetitions(3))
+    pattern = ", ".join(words(repetition) for repetition in tq1.repetitions(3))
     return {
         "timing": {
             "code": {"text": pattern},

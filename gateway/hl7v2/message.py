@@ -174,7 +174,7 @@ class Segment:
             text = f"the field has over {REPETITIONS_MAX} repetitions; send fewer"
             raise Rejected(self.problem("hl7v2.too_large", text, position))
         blank = f' "{self.encoding.delimiters}'
-        return [Field(each, self.encoding) for each in parts if each.strip(blank)]
+        return [Field(part, self.encoding) for part in parts if part.strip(blank)]
 
     def text(self, position: int, *, lines: bool = False) -> str:
         """Returns the field at `position` as text. With `lines`, each of its values is a line."""
@@ -206,7 +206,7 @@ class Message:
         return self.header.value(9, 2) or self.first("EVN").value(1)
 
     def all(self, *names: str) -> list[Segment]:
-        return [each for each in self.segments if each.name in names]
+        return [segment for segment in self.segments if segment.name in names]
 
     def first(self, name: str) -> Segment:
         """Returns the first segment called `name`, or an empty one if there is none."""
@@ -220,12 +220,12 @@ class Message:
             if segment.name in names:
                 groups.append([])
             groups[-1].append(segment)
-        return [Message(each) for each in groups]
+        return [Message(group) for group in groups]
 
     def groups(self, name: str) -> list[Message]:
         """Returns one part of the message for each segment called `name`. A part runs from that
         segment up to the next one with the same name."""
-        return [each for each in self.split(name) if each.header.name == name]
+        return [group for group in self.split(name) if group.header.name == name]
 
     def by_patient(self) -> list[bytes]:
         """Returns one message for each PID, with its group and the segments before the first."""
@@ -237,7 +237,7 @@ class Message:
             text = encoding.field.join((segment.name, *segment.fields[start:]))
             return text.encode(encoding.codec)
 
-        return [b"\r".join(map(line, shared.segments + each.segments)) for each in groups]
+        return [b"\r".join(map(line, shared.segments + group.segments)) for group in groups]
 
 
 def read_header(data: bytes) -> Segment:
@@ -279,7 +279,7 @@ def parse(data: bytes, charset: str = "UTF-8") -> Message:
         text += "them to a DocumentReference, and send any other content without them"
         raise Rejected(Problem("hl7v2.too_large", text))
     delimiters = header.encoding.delimiters
-    counts = [data.count(each) for each in delimiters.encode()]
+    counts = [data.count(delimiter) for delimiter in delimiters.encode()]
     # A repetition takes about as long to convert as a segment.
     if sum(counts) > DELIMITERS_MAX or counts[2] > SEGMENTS_MAX:
         text = f"the message has over {DELIMITERS_MAX} delimiters or {SEGMENTS_MAX} "

@@ -99,13 +99,13 @@ class MllpServer:
         note_rejected: Callable[[Sender, bytes, Problem], Awaitable[None]] | None = None,
     ) -> None:
         self.socket = socket
-        self.traffic = Traffic(each.name for each in credentials.senders)
+        self.traffic = Traffic(sender.name for sender in credentials.senders)
         self._credentials = credentials
         self._accept, self._note_rejected = accept, note_rejected
         self._workers = workers
         self._clock = clock
         self._development = development
-        self._turns = {each.name: asyncio.Lock() for each in credentials.senders}
+        self._turns = {sender.name: asyncio.Lock() for sender in credentials.senders}
         # The tables are separate, so that no flood of strangers can evict a sender.
         self._strangers: _Connections = FairTable(connections_max)
         self._senders: _Connections = FairTable(connections_max)

@@ -45,11 +45,15 @@ class _Progress:
 
     def __init__(self, state: DecodedState, author: bytes, patient: bytes) -> None:
         found = sources_of(state, [author], *person_of(state, patient).merged(patient))
-        self.kept = {source: it for source, it in found.items() if is_kept(state, it)}
-        self.missing = [it for source, it in found.items() if source not in self.kept]
-        self.last_ms = {record: it.stored_ms for it in found.values() for record in it.records}
-        self.transactions = {each for it in self.kept.values() for each in it.transactions}
-        self.skipped = {record for it in self.missing for record in it.records}
+        self.kept = {source: logged for source, logged in found.items() if is_kept(state, logged)}
+        self.missing = [logged for source, logged in found.items() if source not in self.kept]
+        self.last_ms = {
+            record: logged.stored_ms for logged in found.values() for record in logged.records
+        }
+        self.transactions = {
+            transaction for logged in self.kept.values() for transaction in logged.transactions
+        }
+        self.skipped = {record for logged in self.missing for record in logged.records}
         self.replayed: dict[bytes, Resource] = {}
         self.statements: defaultdict[bytes, list[Statement]] = defaultdict(list)
         self.written: set[tuple[bytes, int | None]] = set()
@@ -59,8 +63,12 @@ class _Progress:
         """Returns whether the kept messages wrote every version of `record` up to `latest`."""
         versions = versions_of(state, record, latest)
         return record not in self.skipped and all(
-            it and (it.transaction in self.transactions or (record, it.version) in self.written)
-            for it in versions
+            version
+            and (
+                version.transaction in self.transactions
+                or (record, version.version) in self.written
+            )
+            for version in versions
         )
 
 
@@ -107,14 +115,19 @@ async def _replay(intake: Intake, progress: _Progress, source: bytes, entry: Sou
     results = await filing.store_in(intake.repository(source))
     replay = filing.comparison
     assert isinstance(replay, _Replay), "a stored message must have been compared"
-    created = {str(it.step.entry.full_url): f"{it.step.type}/{it.fhir_id}" for it in results}
+    created = {
+        str(result.step.entry.full_url): f"{result.step.type}/{result.fhir_id}"
+        for result in results
+    }
     ids = replay.records(results)
-    progress.replayed |= {ids[it]: resolved(each, created) for it, each in replay.after.items()}
+    progress.replayed |= {
+        ids[name]: resolved(resource, created) for name, resource in replay.after.items()
+    }
     for sent, references, _ in replay.sent:
         if sent.placeholder in ids:
             statement = Statement(sent, {**references, **created}, entry.stored_ms)
             progress.statements[ids[sent.placeholder]].append(statement)
-    progress.written |= {(bytes.fromhex(str(it.fhir_id)), it.version) for it in results}
+    progress.written |= {(bytes.fromhex(str(result.fhir_id)), result.version) for result in results}
 
 
 @dataclass(repr=False, kw_only=True)
@@ -156,7 +169,7 @@ class _Replay(Comparison):
         self._leave_out_uncertain(known)
         self.sent = self._statements()
         entries = self._writes(*self._entries(known))
-        stated = {each.record for name, each in self._stored.items() if name in self.after}
+        stated = {stored.record for name, stored in self._stored.items() if name in self.after}
         if not entries and stated <= set(self._source.records):
             return Transaction(self._context, ())
         sources, source = self._filing.intake.sources, self._filing.digest
@@ -170,12 +183,16 @@ class _Replay(Comparison):
         """Skips the records that the message changed but does not name now. A new resource could be
         one of those under another key, or something that a missing message has withdrawn."""
         progress, source = self._progress, self._source
-        names = {each.placeholder for each in self._conversion.resources}
-        named = {each.record for name, each in self._stored.items() if name in names}
+        names = {converted.placeholder for converted in self._conversion.resources}
+        named = {stored.record for name, stored in self._stored.items() if name in names}
         type_of = self._store.record_index.type_of
-        lost = {it for it in {*source.records} - named if type_of(it) not in {"Patient", "Binary"}}
+        lost = {
+            record
+            for record in {*source.records} - named
+            if type_of(record) not in {"Patient", "Binary"}
+        }
         progress.skipped |= lost
-        has_gap = any(each.stored_ms >= source.stored_ms for each in progress.missing)
+        has_gap = any(missing.stored_ms >= source.stored_ms for missing in progress.missing)
         new = names - self._stored.keys()
         is_uncertain = lost or has_gap or known.record not in source.records
         if new and (is_uncertain or new & progress.left_out):
@@ -186,30 +203,34 @@ class _Replay(Comparison):
     def _writes(self, entries: Sequence[Entry], latest: Sequence[Converted]) -> list[Entry]:
         """Notes what the message's `entries` yield, and returns the entries to store now."""
         progress, writes = self._progress, dict[str, Resource]()
-        applied = {each.full_url: each.resource for each in entries if each.resource}
-        newest = {each.placeholder for each in latest}
-        for each in self._conversion.resources:
-            name, stored = each.placeholder, self._stored.get(each.placeholder)
-            if (after := applied.get(name) or self._before(each)) is None:
+        applied = {entry.full_url: entry.resource for entry in entries if entry.resource}
+        newest = {resource.placeholder for resource in latest}
+        for converted in self._conversion.resources:
+            name, stored = converted.placeholder, self._stored.get(converted.placeholder)
+            if (after := applied.get(name) or self._before(converted)) is None:
                 if stored is not None:  # An edit has overruled the message.
                     progress.skipped.add(stored.record)
                     self.after[name] = stored.resource
                 continue
-            self.after[name] = stamped(each, after) if name in newest else after
+            self.after[name] = stamped(converted, after) if name in newest else after
             if stored is None:
-                writes |= {it: applied[it] for it in (name, *each.binaries) if it in applied}
+                writes |= {
+                    placeholder: applied[placeholder]
+                    for placeholder in (name, *converted.binaries)
+                    if placeholder in applied
+                }
             elif progress.last_ms.get(stored.record, 0) <= self._source.stored_ms:
                 if not progress.explains(self._state, stored.record, stored.version):
                     progress.skipped.add(stored.record)
                 elif update := _update(stored.resource, self.after[name]):
                     writes[name] = update
-        return [self._entry(index, *each) for index, each in enumerate(writes.items())]
+        return [self._entry(index, *write) for index, write in enumerate(writes.items())]
 
 
 def _update(stored: Resource, replayed: Resource) -> Resource | None:
     """Returns the next version of `stored`, or None if `replayed` differs only in its times."""
-    after = {name: each for name, each in replayed.items() if name not in _UNCHANGED}
+    after = {name: element for name, element in replayed.items() if name not in _UNCHANGED}
     after |= {name: stored[name] for name in (*_UNCHANGED, "id", "meta") if name in stored}
-    if RESTRICTED in (each for _, each in objects_at(replayed, ("meta.security",))):
+    if RESTRICTED in (label for _, label in objects_at(replayed, ("meta.security",))):
         after = labeled(after)
     return None if is_same_but_for_times(after, stored) else after

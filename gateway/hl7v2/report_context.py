@@ -43,7 +43,7 @@ class ReportContext:
         is_laboratory = category == "laboratory" and obr.value(24).upper() != "LAB"
         of_report = {
             "category": [section, coded("v2-0074", "LAB") if is_laboratory else None],
-            "specimen": [{"display": each} for each in specimens],
+            "specimen": [{"display": specimen} for specimen in specimens],
         }
         of_results = {
             "category": [category and coded("observation-category", category)],
@@ -90,16 +90,18 @@ def _specimens(report: Message) -> list[str]:
     """Returns the type and body site of each specimen, as text."""
     specimens = [
         [
-            datatypes.label(it) or it.component(9)
+            datatypes.label(repetition) or repetition.component(9)
             for at in (4, 5, 8, 9)
-            for it in spm.repetitions(at)
+            for repetition in spm.repetitions(at)
         ]
         for spm in report.all("SPM")
     ]
     if not any(specimens):  # Before version 2.5, the specimen is a field.
         old = report.header.field(15)
         specimens = [[old.component(at, 2) or old.component(at, 1) for at in (1, 3, 4, 5)]]
-    return list(dict.fromkeys(", ".join(filter(None, each)) for each in specimens if any(each)))
+    return list(
+        dict.fromkeys(", ".join(filter(None, labels)) for labels in specimens if any(labels))
+    )
 
 
 def _limited(name: str, obr: Segment) -> str:

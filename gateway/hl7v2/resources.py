@@ -194,9 +194,14 @@ def without(conversion: Conversion, dropped: Collection[str]) -> Conversion:
                 kept[name] = value
         return kept
 
-    resources = (each for each in conversion.resources if each.placeholder not in dropped)
+    resources = (
+        resource for resource in conversion.resources if resource.placeholder not in dropped
+    )
     return replace(
-        conversion, resources=tuple(replace(it, changes=unlinked(it.changes)) for it in resources)
+        conversion,
+        resources=tuple(
+            replace(resource, changes=unlinked(resource.changes)) for resource in resources
+        ),
     )
 
 
@@ -243,11 +248,11 @@ def _bounded(
 ) -> list[Value]:
     """Returns the results of a long report, with one item that stands for all new readings. Each
     message of a monitor would otherwise store a longer copy of the list."""
-    if all(each in sent for each in listed):
+    if all(result in sent for result in listed):
         return sent
-    readings = {references.get(each, each) for each in report.readings}
-    new = [each for each in sent if each not in listed]
-    kept = [each for each in new if _object(each)["reference"] not in readings]
+    readings = {references.get(reading, reading) for reading in report.readings}
+    new = [result for result in sent if result not in listed]
+    kept = [result for result in new if _object(result)["reference"] not in readings]
     rest: Resource = {
         "identifier": {"system": report.key_system + PARENT, "value": report.key},
         "display": "More readings, which are not listed here",
@@ -263,9 +268,9 @@ def is_older(converted: Converted, stored: Resource) -> bool:
     example, `preliminary` is older than `final`.
     """
     name = "docStatus" if converted.changes.get("status") in (None, "current") else "status"
-    old, new = (_STAGES.get(str(each.get(name)), 0) for each in (stored, converted.changes))
+    old, new = (_STAGES.get(str(resource.get(name)), 0) for resource in (stored, converted.changes))
     progress = new - old if old and new else 0
-    times = {each.get("url"): each for _, each in objects_at(stored, ("extension",))}
+    times = {extension.get("url"): extension for _, extension in objects_at(stored, ("extension",))}
     for url, moment in _times(converted).items():
         text = times.get(url, {}).get("valueInstant")
         if not isinstance(text, str):
@@ -280,7 +285,7 @@ def is_older(converted: Converted, stored: Resource) -> bool:
 def with_event_time(converted: Converted, stored: Resource, written_ms: int) -> Resource:
     """Returns `stored` with an event time, if no message has written it and `converted` may be
     outdated. That is when it was issued or, if `converted` would set it back, `written_ms`."""
-    urls = [each.get("url") for _, each in objects_at(stored, ("extension",))]
+    urls = [extension.get("url") for _, extension in objects_at(stored, ("extension",))]
     if EVENT_TIME in urls or keys_of(stored):
         return stored
     old, new = str(stored.get("status")), str(converted.changes.get("status"))
@@ -318,7 +323,9 @@ def stamped(converted: Converted, resource: Resource) -> Resource:
     that `converted` came from, so that older messages can be recognized later."""
     times = _times(converted)
     extensions = objects_at(resource, ("extension",))
-    kept: list[Value] = [each for _, each in extensions if each.get("url") not in times]
+    kept: list[Value] = [
+        extension for _, extension in extensions if extension.get("url") not in times
+    ]
     kept += [{"url": url, "valueInstant": at.earliest.isoformat()} for url, at in times.items()]
     return {**resource, "extension": kept}
 
@@ -373,9 +380,11 @@ def _relisted(stored: Resource, changes: Resource) -> tuple[Resource, Resource]:
 def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resource:
     if converted.type == "Observation" and value_of(changes):
         extensions = objects_at(stored, ("extension",))
-        stored = {name: each for name, each in stored.items() if name.startswith(_FILING)}
+        stored = {name: element for name, element in stored.items() if name.startswith(_FILING)}
         kept = (GOODS_USED, *_times(converted))
-        stored["extension"] = [it for _, it in extensions if it.get("url") in kept]
+        stored["extension"] = [
+            extension for _, extension in extensions if extension.get("url") in kept
+        ]
     stored, changes = _relisted(stored, changes)
     merged = {"resourceType": converted.type, **converted.defaults, **stored}
     statuses = objects_at(stored, ("verificationStatus.coding",))
@@ -383,7 +392,7 @@ def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resour
     if is_invalid and not converted.fact.is_implied:
         del merged["verificationStatus"]  # An allergy or diagnosis that is sent again is valid.
     if changes.get("deceasedBoolean") and "deceasedDateTime" in stored.keys() - changes.keys():
-        changes = {name: each for name, each in changes.items() if name != "deceasedBoolean"}
+        changes = {name: change for name, change in changes.items() if name != "deceasedBoolean"}
     for path, value in changes.items():
         _change(merged, path, value)
     _update_keys(merged, converted, stored)
@@ -407,14 +416,20 @@ def _update_keys(merged: Resource, converted: Converted, stored: Resource) -> No
     keys = {system + PARENT: converted.parent, system + SERIES: series}
     if fact.unplaced_key and not fact.amends:
         numbers = _list(merged["identifier"])
-        merged["identifier"] = [it for it in numbers if fact.unplaced_key not in _number(it)]
+        merged["identifier"] = [
+            number for number in numbers if fact.unplaced_key not in _number(number)
+        ]
     elif not stored or (fact.changes_drug and not keys_of(stored)):
         keys[system] = fact.unplaced_key
-    _change(merged, "identifier", [{"system": it, "value": key} for it, key in keys.items() if key])
+    _change(
+        merged,
+        "identifier",
+        [{"system": system, "value": key} for system, key in keys.items() if key],
+    )
 
 
 def value_of(resource: Resource) -> Resource:
-    return {name: each for name, each in resource.items() if name.startswith("value")}
+    return {name: element for name, element in resource.items() if name.startswith("value")}
 
 
 def _change(resource: Resource, path: str, value: Value) -> None:
@@ -422,13 +437,17 @@ def _change(resource: Resource, path: str, value: Value) -> None:
     old = resource.get(name)
     if "." in path:
         children = {**_object(old), child: value}
-        value = {key: each for key, each in children.items() if each is not None}
+        value = {key: member for key, member in children.items() if member is not None}
     elif ":" in path:
-        others = [each for each in _list(old) if _object(each).get("use") != child]
-        value = sorted(others + _list(value), key=lambda each: str(_object(each).get("use")))
+        others = [member for member in _list(old) if _object(member).get("use") != child]
+        value = sorted(others + _list(value), key=lambda member: str(_object(member).get("use")))
     elif name == "extension":
-        goods = {canonical(each): each for each in _list(value)}
-        others = [it for it in _list(old) if _object(it)["url"] not in (GOODS_USED, DOSE)]
+        goods = {canonical(extension): extension for extension in _list(value)}
+        others = [
+            extension
+            for extension in _list(old)
+            if _object(extension)["url"] not in (GOODS_USED, DOSE)
+        ]
         value = [*goods.values(), *others]
     elif name == "result":
         # Only a message that lists every result says in which order they are.
@@ -436,27 +455,29 @@ def _change(resource: Resource, path: str, value: Value) -> None:
         value = _list(value) if is_complete else _union(old, value)
     elif name == "content":
         body = _body(value) or _body(old)
-        files = {_file_id(each): each for each in _addenda(old) + _addenda(value)}
+        files = {_file_id(file): file for file in _addenda(old) + _addenda(value)}
         taken = set(map(_file_id, body))
-        value = body + [each for key, each in files.items() if key not in taken]
+        value = body + [file for key, file in files.items() if key not in taken]
     elif name == "identifier":
-        known = [_number(each) for each in _list(old)]
+        known = [_number(identifier) for identifier in _list(old)]
         known += [(None, number) for _, number in known]
-        value = _list(old) + [each for each in _list(value) if _number(each) not in known]
+        value = _list(old) + [
+            identifier for identifier in _list(value) if _number(identifier) not in known
+        ]
     elif name == "masterIdentifier":
         value = old or value
     elif name.startswith(_CHOICES):
         choice = next(filter(name.startswith, _CHOICES))
-        resource.update({each: None for each in resource if each.startswith(choice)})
+        resource.update({variant: None for variant in resource if variant.startswith(choice)})
     resource[name] = value
 
 
 def _addenda(content: Value) -> list[Value]:
-    return [each for each in _list(content) if str(_object(each).get("id")).startswith(ADDENDUM)]
+    return [file for file in _list(content) if str(_object(file).get("id")).startswith(ADDENDUM)]
 
 
 def _body(content: Value) -> list[Value]:
-    return [each for each in _list(content) if each not in NO_CONTENT and not _addenda([each])]
+    return [file for file in _list(content) if file not in NO_CONTENT and not _addenda([file])]
 
 
 def _file_id(content: Value) -> str:
@@ -470,18 +491,18 @@ def _number(identifier: Value) -> tuple[Value, Value]:
 def resolved(value: Resource, references: Mapping[str, str]) -> Resource:
     """Returns `value` with its temporary URNs replaced by their `references`."""
 
-    def resolve(name: str, each: Value) -> Value:
-        if isinstance(each, list):
-            return [resolve(name, item) for item in each]
-        if isinstance(each, str) and name in {"reference", "url"}:
-            return references.get(each, each)
-        return resolved(each, references) if isinstance(each, dict) else each
+    def resolve(name: str, child: Value) -> Value:
+        if isinstance(child, list):
+            return [resolve(name, item) for item in child]
+        if isinstance(child, str) and name in {"reference", "url"}:
+            return references.get(child, child)
+        return resolved(child, references) if isinstance(child, dict) else child
 
-    return {name: resolve(name, each) for name, each in value.items()}
+    return {name: resolve(name, child) for name, child in value.items()}
 
 
 def _union(first: Value, second: Value) -> list[Value]:
-    return _list(first) + [each for each in _list(second) if each not in _list(first)]
+    return _list(first) + [member for member in _list(second) if member not in _list(first)]
 
 
 def _list(value: Value) -> list[Value]:

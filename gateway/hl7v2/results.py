@@ -88,10 +88,14 @@ def _next_part(first: Segment, last: str, obx: Segment) -> str:
     `first` is the segment that starts the file, and `last` is the previous piece. HL7 v2 does not
     mark continuations, so they are inferred from matching fields and from the data.
     """
-    if obx.name != "OBX" or any(obx.raw(each) != first.raw(each) for each in (2, 3, 11)):
+    if obx.name != "OBX" or any(
+        obx.raw(position) != first.raw(position) for position in (2, 3, 11)
+    ):
         return ""
     *head, data = obx.raw(5).split(obx.encoding.component, 4)
-    is_same_type = not head or all(obx.value(5, it) in ("", first.value(5, it)) for it in (3, 4))
+    is_same_type = not head or all(
+        obx.value(5, component) in ("", first.value(5, component)) for component in (3, 4)
+    )
     if not is_same_type or obx.encoding.repetition in obx.raw(5) or data.startswith(_SIGNATURES):
         return ""
     if obx.is_null(5) or len(head) not in (0, 4):
@@ -112,7 +116,9 @@ def add_reports(builder: Builder, message: Message) -> None:
                 continue
             filler = _order_number(group.header, 3) or own
             placer = _order_number(group.header, 2) or requested
-            numbers = {kind: it for kind, it in (("FILL", filler), ("PLAC", placer)) if it}
+            numbers = {
+                kind: number for kind, number in (("FILL", filler), ("PLAC", placer)) if number
+            }
             _add_report(builder, group, numbers, context, restricted=restricted)
 
 
@@ -144,8 +150,8 @@ def _add_report(
     code = builder.concept(obr, 4)
     shared = {"effectiveDateTime": builder.time(obr, 7), "issued": builder.instant(obr, 22)}
     of_report, of_results = context.elements(group)
-    statuses = {obr.value(25).upper(), *(each.value(11).upper() for each in group.all("OBX"))}
-    plain = {kind: each[0] for kind, each in numbers.items()}
+    statuses = {obr.value(25).upper(), *(obx.value(11).upper() for obx in group.all("OBX"))}
+    plain = {kind: number[0] for kind, number in numbers.items()}
     amends, corrects = bool(statuses & _AMENDING), bool(statuses & _CORRECTING)
     fact = Fact(plain, amends=amends, corrects=corrects, series=series)
     key, fact = builder.in_series("DiagnosticReport", fact, _collected(shared))
@@ -159,7 +165,9 @@ def _add_report(
             results.append(_add_observation(builder, result, parent_fact, shared | of_results, own))
             if is_reading:
                 readings.add(results[-1]["reference"])
-    comments = [each for part in group.split("OBX") if files.covers(part) for each in part.segments]
+    comments = [
+        segment for part in group.split("OBX") if files.covers(part) for segment in part.segments
+    ]
     elements = {
         **shared,
         "identifier": [{"value": value}],
@@ -171,7 +179,7 @@ def _add_report(
         "conclusion": comment(Message(comments)),
         "presentedForm": files.attachments,
     }
-    is_final = {each.value(11) for each in group.all("OBX")} == {"F"}
+    is_final = {obx.value(11) for obx in group.all("OBX")} == {"F"}
     defaults = _DEFAULTS | {"status": "final" if is_final else "unknown"}
     options |= {"defaults": defaults, "binaries": files.binaries, "readings": readings}
     builder.add(group, "DiagnosticReport", key, elements, fact=fact, **options)
@@ -184,24 +192,24 @@ def add_observations(
     Observations or, for files, DocumentReferences. `parent` is a string that identifies the visit,
     vaccination or order that they belong to, if any. Every Observation gets the `shared` elements.
     """
-    for each in _results(group):
-        obx = each.header
+    for result in _results(group):
+        obx = result.header
         key = key_of(parent, obx.value(14))
         own = builder.numbered("file", key, identity(obx.field(3)), obx.value(4))
         files = _Files(builder, own)
         if not files.add(obx):
             # Another lot or device must not replace the one that a recall may have to find.
             is_goods = bool(goods_part(obx))
-            series = key_of(parent, result_text(each)) if is_goods else parent
+            series = key_of(parent, result_text(result)) if is_goods else parent
             status = obx.value(11).upper()
             if is_goods and (status == "C" or (status in _WITHDRAWN and not obx.value(5))):
                 text = "an earlier lot or barcode stays; to withdraw it, repeat it with status W"
                 builder.warn(obx, 11, "hl7v2.left_out", text)
-            _add_observation(builder, each, Fact(series=series), shared, options)
+            _add_observation(builder, result, Fact(series=series), shared, options)
         else:
             status = "current" if files.binaries else "entered-in-error"
             elements = {"status": status, "type": builder.concept(obx, 3)}
-            files.add_document(each, elements, **options)
+            files.add_document(result, elements, **options)
 
 
 def warn_of_doses(builder: Builder, message: Message) -> None:
@@ -218,7 +226,7 @@ def add_other_goods(builder: Builder, message: Message, *, has_results: bool) ->
     """Adds an Observation for each device or drug that belongs to no result or vaccination.
     `has_results` is false if the message's OBX and RXA segments become no resources."""
     options = {"per_patient": True, "is_restricted": is_restricted(message.segments)}
-    starts = (it.value(7) for it in message.all("TQ1"))
+    starts = (tq1.value(7) for tq1 in message.all("TQ1"))
     planned = max(starts, default="") or message.header.value(7)
     dosed, dose = "", None
     for segment in message.all("OBX", "PRT", *DRUG_FIELDS):
@@ -231,7 +239,7 @@ def add_other_goods(builder: Builder, message: Message, *, has_results: bool) ->
             dosed = (segment.value(3, 4) or planned) if segment.name == "RXG" else segment.value(3)
         named = [] if has_results else list(coded_goods(segment))
         for used in (*unread_goods([segment]), *named):
-            text = ", ".join(f"{it['url']} {it['valueString']}" for it in used["extension"])
+            text = ", ".join(f"{part['url']} {part['valueString']}" for part in used["extension"])
             kind, time = "Goods" if named else "Device", None  # An OBX can name either.
             if drug := DRUG_FIELDS.get(segment.name):
                 kind, text = "Drug", f"{datatypes.label(segment.field(drug)) or UNNAMED}, {text}"
@@ -274,7 +282,9 @@ def _results(group: Message) -> Iterator[Message]:
         return identity(obx.field(3)), obx.value(4), obx.value(11), obx.value(14)
 
     for _, results in groupby(group.groups("OBX"), same_text):
-        yield Message([each for result in results for each in result.all("OBX", "NTE", "PRT")])
+        yield Message(
+            [segment for result in results for segment in result.all("OBX", "NTE", "PRT")]
+        )
 
 
 def _add_observation(
@@ -351,7 +361,7 @@ def add_document(builder: Builder, message: Message) -> None:
             names.append(datatypes.label(result.header.field(3)))
             line = f"{result_text(result)} {unit}" if unit else result_text(result)
             lines.append(f"{names[-1]}: {line}" if result.header.value(2) in ("NM", "SN") else line)
-        lines += [each.text(3, lines=True) for each in result.all("NTE")]
+        lines += [nte.text(3, lines=True) for nte in result.all("NTE")]
     if (text := "\n".join(lines)).strip():
         title = ", ".join(dict.fromkeys(filter(None, names)))
         files.attach("text/plain; charset=utf-8", text.encode(), title, position=0)
@@ -385,7 +395,7 @@ def add_document(builder: Builder, message: Message) -> None:
 def _document_number(txa: Segment, position: int) -> tuple[str, str]:
     """Returns the document number at `position` in the document header segment (TXA), or "" if
     there is none, and a hash by which later messages find the same document."""
-    parts = [txa.value(position, each) for each in (1, 2, 3)]
+    parts = [txa.value(position, component) for component in (1, 2, 3)]
     return identity(txa.field(position)) or parts[2], key_of(*parts)
 
 
@@ -406,7 +416,7 @@ class _Files:
         if obx.value(2) != "ED":
             return False
         try:
-            files = [_decoded(each) for each in obx.repetitions(5)]
+            files = [_decoded(repetition) for repetition in obx.repetitions(5)]
         except ValueError:
             return False
         if obx.value(11) in _WITHDRAWN:
@@ -445,9 +455,9 @@ class _Files:
         resources. `source` is the part of the message that describes the document. `is_addendum`
         marks the files as an addendum. Without files, a stored document keeps its content."""
         content = [
-            {"id": ADDENDUM + each["id"] if is_addendum else None, "attachment": each}
-            for each in self.attachments
-            if each is not DELETED
+            {"id": ADDENDUM + attachment["id"] if is_addendum else None, "attachment": attachment}
+            for attachment in self.attachments
+            if attachment is not DELETED
         ]
         elements = {**elements, "subject": self._builder.patient, "content": content}
         options |= {"defaults": _DOCUMENT_DEFAULTS, "binaries": self.binaries}
@@ -463,7 +473,7 @@ def _decoded(field: Field) -> tuple[str, bytes]:
         # Each part of a joined file can have its own padding.
         compact = text.encode().translate(None, b" \t\r\n")
         parts = re.split(rb"(?<==)(?!=)", compact, maxsplit=SEGMENTS_MAX)
-        data = b"".join(base64.b64decode(each, validate=True) for each in parts)
+        data = b"".join(base64.b64decode(part, validate=True) for part in parts)
     else:
         data = bytes.fromhex(text) if encoding == "hex" else text.encode()
     if encoding not in ("base64", "hex", "a") or not field.component(5) or not data:

@@ -39,7 +39,9 @@ class Traffic(Collector):
         return {
             name: {
                 "last_message_ms": last_ms or None,
-                "counts": {label: self._counts[name, each] for each, label in OUTCOMES.items()},
+                "counts": {
+                    label: self._counts[name, outcome] for outcome, label in OUTCOMES.items()
+                },
                 "rejections": list(self._rejections[name]),
             }
             for name, last_ms in self._last_ms.items()

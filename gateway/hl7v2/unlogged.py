@@ -42,8 +42,10 @@ async def read_unlogged(store: ResourceStore, versions: Versions) -> list[Opened
 
     if not versions:
         return []
-    found = await store.chain.in_thread(lambda: [(it[0], entry_of(*it)) for it in versions])
+    found = await store.chain.in_thread(
+        lambda: [(version[0], entry_of(*version)) for version in versions]
+    )
     hashes = ciphertexts(entry for _, entry in found)
     contents = await store.chain.obtain(hashes, required=False)
     with contents.reading():
-        return await store.chain.in_thread(lambda: [opened(*each) for each in found])
+        return await store.chain.in_thread(lambda: [opened(*version) for version in found])

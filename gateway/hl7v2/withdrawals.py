@@ -30,20 +30,26 @@ class Withdrawals(BlockConsumer):
 
     async def consume(self, block: FollowedBlock) -> None:
         patients, versions = await self._chain.in_thread(partial(self._concerned, block))
-        opened = [it for it in await read_unlogged(self._store, versions) if isinstance(it, Opened)]
+        opened = [
+            version
+            for version in await read_unlogged(self._store, versions)
+            if isinstance(version, Opened)
+        ]
         withdrawn = await self._chain.in_thread(partial(_withdrawn, opened)) if opened else set()
         for patient in sorted(patients | set(map(owner_of, withdrawn))):
             await erase_sources(
                 self._chain,
                 patient,
-                lambda it: it.stored_ms <= block.timestamp_ms and bool(withdrawn & {*it.records}),
+                lambda source: (
+                    source.stored_ms <= block.timestamp_ms and bool(withdrawn & {*source.records})
+                ),
             )
 
     def _concerned(self, block: FollowedBlock) -> tuple[set[bytes], list[tuple[bytes, int]]]:
         """Returns the patients whose sources may be due, and the new versions to examine."""
         chain, patients, versions = self._chain, set[bytes](), []
         state = decoded(chain.state)
-        for action in (each.action for each in block.actions):
+        for action in (applied.action for applied in block.actions):
             if isinstance(action, HoldLift):
                 patients.update(person_of(state, owner_of(action.hold)).ids)
             elif isinstance(action, RecordRetract | RecordMove):
@@ -58,11 +64,11 @@ class Withdrawals(BlockConsumer):
 
 def _withdrawn(versions: list[Opened]) -> set[bytes]:
     found = set()
-    for each in versions:
+    for version in versions:
         try:
-            resource = fhir_json.parse(each.content)
+            resource = fhir_json.parse(version.content)
         except InvalidMessage:  # A record can have any format.
             continue
         if isinstance(resource, dict) and is_withdrawn(resource):
-            found.add(each.record)
+            found.add(version.record)
     return found

@@ -68,19 +68,19 @@ class Inventory:
         """Returns the records of `owner` that the requester may read, but whose current version is
         not in the record index."""
         groups = permissions.readable_groups(owner)
-        _, unindexed, _ = self._look(owner, [GroupKey(owner, *each) for each in groups])
-        return tuple(each.record for each in permissions.plans_of(owner, sorted(unindexed)))
+        _, unindexed, _ = self._look(owner, [GroupKey(owner, *group) for group in groups])
+        return tuple(plan.record for plan in permissions.plans_of(owner, sorted(unindexed)))
 
     def covering(self, permissions: Permissions, owner: bytes) -> list[ReadPlan]:
         """Returns the reads to log when the requester in `permissions` searches the records of
         `owner`: one per category and author or, if access is partial, one per readable record."""
         groups = permissions.readable_groups(owner)
-        if all(each.permit for each in groups.values()):
+        if all(group.permit for group in groups.values()):
             samples, _, copies = self._look(owner, ())
             wanted = {group: record for group, record in samples.items() if group[1:] in groups}
             plans = permissions.plans_of(owner, wanted.values())
             # The samples can be newer than the state that `permissions` uses.
-            if {(owner, each.category, each.author) for each in plans} == wanted.keys():
+            if {(owner, plan.category, plan.author) for plan in plans} == wanted.keys():
                 return plans + permissions.plans_of(owner, copies)
         return permissions.plans_of(owner)
 
@@ -111,7 +111,7 @@ class Inventory:
 
     def _note(self, block: FollowedBlock) -> None:
         with self._lock:
-            for action in (each.action for each in block.actions):
+            for action in (applied.action for applied in block.actions):
                 if isinstance(action, ErasureApprove):  # An erasure can also restore records.
                     self._owners.pop(owner_of(action.erasure), None)
                 elif isinstance(action, _WRITES) and owner_of(action.record) in self._owners:
@@ -121,7 +121,7 @@ class Inventory:
                 self._trim()
 
     def _trim(self) -> None:
-        size = sum(each.size + len(each.changed) for each in self._owners.values())
+        size = sum(held.size + len(held.changed) for held in self._owners.values())
         while size > NOTED_MAX or len(self._owners) > OWNERS_MAX:
             _, oldest = self._owners.popitem(last=False)
             size -= oldest.size + len(oldest.changed)
@@ -152,8 +152,8 @@ class Inventory:
                 ):
                     samples, held.unindexed, records = {}, {}, RECORD.scan(state, owner)
                 else:
-                    changed.update(*(held.unindexed.pop(each, ()) for each in groups))
-                    records = ((each, queries.record(state, each)) for each in changed)
+                    changed.update(*(held.unindexed.pop(group, ()) for group in groups))
+                    records = ((record, queries.record(state, record)) for record in changed)
                 while page := dict(islice(records, PAGE)):
                     known = self._known(list(page))
                     for record, entry in page.items():
@@ -165,7 +165,7 @@ class Inventory:
                             if record not in known or known[record].version != entry.version:
                                 held.unindexed.setdefault(group, set()).add(record)
             held.samples, held.size = samples, len(samples) + sum(map(len, held.unindexed.values()))
-            unindexed = [it for each in groups for it in held.unindexed.get(each, ())]
+            unindexed = [record for group in groups for record in held.unindexed.get(group, ())]
             return dict(samples), unindexed, sorted(held.copies)
 
 

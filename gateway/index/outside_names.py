@@ -160,7 +160,7 @@ class OutsideNames(BlockConsumer):
 
     def with_ids(self, names: Iterable[ClientId]) -> dict[ClientId, list[bytes]]:
         """Maps each of `names` that is in use to its records, including deleted ones."""
-        named = {self.suffix(each): each for each in names}
+        named = {self.suffix(name): name for name in names}
         found: dict[ClientId, list[bytes]] = {}
         if not named:
             return found
@@ -187,35 +187,40 @@ class OutsideNames(BlockConsumer):
 
     def numbers(self, people: Iterable[Demographics]) -> frozenset[str]:
         """Returns the current and former patient numbers of `people`."""
-        return issued_by((it for one in people for it in one.numbers + one.former), self._systems)
+        return issued_by(
+            (number for person in people for number in person.numbers + person.former),
+            self._systems,
+        )
 
     def holders(self, number: str) -> list[bytes]:
         """Returns the Patient records that have or had the patient number."""
         persons = self._index.persons
         current = [record for record, _ in persons.patients_with_number(number)]
-        return current + [each.record for each in persons.patients_who_had(number)]
+        return current + [entry.record for entry in persons.patients_who_had(number)]
 
     # Erased names.
 
     def erased_ids(self, names: Iterable[ClientId]) -> dict[ClientId, ErasedName]:
         """Returns the latest erasure of each of `names` that has one."""
-        return self._erased({suffix: it for it in names for suffix in self._suffixes(it)})
+        return self._erased({suffix: name for name in names for suffix in self._suffixes(name)})
 
     def is_erased_report(self, name: ClientId, reported: tuple[int, int]) -> bool:
         """Returns whether an erased record of a `LISTED` type had this id and `report_time`."""
-        hashes = (self._hash("at", each, reported) for each in self._suffixes(name))
+        hashes = (self._hash("at", suffix, reported) for suffix in self._suffixes(name))
         return bool(self._erased(dict.fromkeys(hashes, name)))
 
     def erased_numbers(self, numbers: Iterable[str]) -> dict[str, ErasedName]:
         """Returns the latest erasure of each of the patient `numbers` that has one."""
-        return self._erased({self._hash("number", each): each for each in numbers})
+        return self._erased({self._hash("number", number): number for number in numbers})
 
     def erased_identifiers(
         self, names: Iterable[Identifier], person: Collection[bytes | str]
     ) -> dict[Identifier, ErasedName]:
         """Returns the latest erasure of each of `names` that has one. `person` has the pseudonyms
         and numbers of their patient."""
-        return self._erased({self._hash("in", one, *it): it for it in names for one in person})
+        return self._erased(
+            {self._hash("in", holder, *name): name for name in names for holder in person}
+        )
 
     def _erased(self, named: Mapping[bytes, T]) -> dict[T, ErasedName]:
         found = []
@@ -243,9 +248,9 @@ class OutsideNames(BlockConsumer):
             # The day is compared with senders' clocks, and block time can be far ahead of those.
             day = min(entry.requested_ms, self._chain.clock.wall_ms()) // DAY_MS
             erased = {
-                each: _extent(state, entry, each)
-                for each in self._own_records(state, owner)
-                if is_erased_record(state, each)
+                record: _extent(state, entry, record)
+                for record in self._own_records(state, owner)
+                if is_erased_record(state, record)
             }
             hidden: dict[bytes, Extent] = {}
             if erased and queries.organization_of_owner(state, owner) is None:
@@ -253,8 +258,10 @@ class OutsideNames(BlockConsumer):
                     hidden.update(self._names_in_content(state, owner, erased))
                 except DamagedRow:  # It cannot be rebuilt, and the erasure must still delete it.
                     _LOG.error("a row is damaged, so a feed may bring back some erased records")
-        self._store([(it[-SUFFIX_BYTES:], day, erased[it]) for it in erased], is_on_chain=True)
-        self._store([(it, day, hidden[it]) for it in hidden], is_on_chain=False)
+        self._store(
+            [(record[-SUFFIX_BYTES:], day, erased[record]) for record in erased], is_on_chain=True
+        )
+        self._store([(suffix, day, hidden[suffix]) for suffix in hidden], is_on_chain=False)
 
     def _own_records(self, state: DecodedState, owner: bytes) -> list[bytes]:
         found = RECORD.scan(state, owner)
@@ -265,9 +272,13 @@ class OutsideNames(BlockConsumer):
     ) -> Iterator[tuple[bytes, Extent]]:
         """Yields the hashes of the names that are lost with the `erased` records of `owner`."""
         ids = person_of(state, owner).merged(owner)
-        patients = dict(it for each in ids for it in self._index.persons.patients_of(each))
+        patients = dict(
+            pair for patient in ids for pair in self._index.persons.patients_of(patient)
+        )
         numbers = self.numbers(patients.values())
-        deleted = dict(it for each in ids for it in self._index.names_of_deleted(each).items())
+        deleted = dict(
+            pair for patient in ids for pair in self._index.names_of_deleted(patient).items()
+        )
         of_deleted_patients = (
             format_number(system, value.strip())
             for record, entry in deleted.items()
@@ -275,20 +286,26 @@ class OutsideNames(BlockConsumer):
             for system, value in entry.tokens["identifier"]
         )
         lost = {
-            each
-            for each in numbers | issued_by(of_deleted_patients, self._systems)
-            if all(is_erased_record(state, it) for it in self.holders(each))
+            number
+            for number in numbers | issued_by(of_deleted_patients, self._systems)
+            if all(is_erased_record(state, holder) for holder in self.holders(number))
         }
         numbers |= lost  # A deleted Patient's other numbers may belong to someone else by now.
-        yield from ((self._hash("number", each), Extent.PATIENT) for each in lost)
+        yield from ((self._hash("number", number), Extent.PATIENT) for number in lost)
         person: list[bytes | str] = [
             *numbers,
-            *(it for it in ids if not scope_of(state, it).erased),
+            *(patient for patient in ids if not scope_of(state, patient).erased),
         ]
         # The person's other records may be erased later, when these numbers are no longer known.
-        records = [it for each in ids for it in self._own_records(state, each)] if lost else erased
+        records = (
+            [record for patient in ids for record in self._own_records(state, patient)]
+            if lost
+            else erased
+        )
         for part in _batches(list(records)):
-            entries = self._index.entries(part) | {it: deleted[it] for it in part if it in deleted}
+            entries = self._index.entries(part) | {
+                record: deleted[record] for record in part if record in deleted
+            }
             for record, entry in entries.items():
                 extent = erased.get(record, Extent.PATIENT)
                 if entry.type == "Patient":
@@ -298,9 +315,9 @@ class OutsideNames(BlockConsumer):
                 if entry.type in LISTED and (reported := report_time(entry)):
                     yield self._hash("at", record[-SUFFIX_BYTES:], reported), extent
                 names = identifiers(entry.type, entry.tokens.get("identifier", ()))
-                names += [each._replace(reported=report_time(entry)) for each in names]
-                for one in person if record in erased else lost:
-                    yield from ((self._hash("in", one, *each), extent) for each in names)
+                names += [name._replace(reported=report_time(entry)) for name in names]
+                for holder in person if record in erased else lost:
+                    yield from ((self._hash("in", holder, *name), extent) for name in names)
 
     def _store(self, names: Sequence[tuple[bytes, int, int]], *, is_on_chain: bool) -> None:
         """Stores (hash, day, extent) for each of `names`, unless a later erasure is known."""
@@ -312,7 +329,7 @@ class OutsideNames(BlockConsumer):
                     " extent = excluded.extent, is_on_chain = excluded.is_on_chain"
                     " WHERE (excluded.day, excluded.is_on_chain)"
                     " > (erased_name.day, erased_name.is_on_chain)",
-                    [(*each, int(is_on_chain)) for each in names],
+                    [(*name, int(is_on_chain)) for name in names],
                 )
 
     async def publish(self) -> None:
@@ -325,7 +342,7 @@ class OutsideNames(BlockConsumer):
             return [(name, day, extent) for name, day, extent in found]
 
         while names := await self._chain.in_thread(unpublished):
-            await self._chain.commit_actions(*(self._marks.of(_ROW.pack(*it)) for it in names))
+            await self._chain.commit_actions(*(self._marks.of(_ROW.pack(*name)) for name in names))
             await self._chain.in_thread(partial(self._store, names, is_on_chain=True))
 
     def wants(self, block: FollowedBlock) -> bool:
@@ -333,7 +350,7 @@ class OutsideNames(BlockConsumer):
 
     async def consume(self, block: FollowedBlock) -> None:
         """Recovers erased names from the marks and the erased records' IDs in `block`."""
-        names = [_ROW.unpack(each) for each in self._marks.values_in(block)]
+        names = [_ROW.unpack(row) for row in self._marks.values_in(block)]
         await self._chain.in_thread(partial(self._store, names, is_on_chain=True))
         for erasure in approved_erasures(block):
             await self._chain.in_thread(partial(self.remember, erasure))

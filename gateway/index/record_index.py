@@ -229,7 +229,7 @@ class RecordIndex:
     def with_goods(self, terms: Iterable[tuple[str, str]]) -> Iterator[tuple[bytes, Entry]]:
         """Yields the own and shared records that have one of the (search parameter, code) `terms`
         for goods, or too many goods to index. Does not check permissions."""
-        wanted = [self._index.keys.value("", *each) for each in (*terms, (HAS_GOODS, "cut"))]
+        wanted = [self._index.keys.value("", *term) for term in (*terms, (HAS_GOODS, "cut"))]
         with self._database.reading() as rows:
             yield from self._index.with_terms(rows, wanted)
 
@@ -294,7 +294,9 @@ class RecordIndex:
         self.coverage.require(patients)
         with self._database.reading() as rows:
             return [
-                it for each in patients for it in self._index.own_of_type(rows, each, resource_type)
+                record
+                for patient in patients
+                for record in self._index.own_of_type(rows, patient, resource_type)
             ]
 
     def own_entries(self, patients: Collection[bytes], resource_type: str) -> list[Entry]:
@@ -305,8 +307,8 @@ class RecordIndex:
         with self._database.reading() as rows:
             return [
                 entry
-                for each in patients
-                for entry in self._index.entries(rows, each, resource_type, own)
+                for patient in patients
+                for entry in self._index.entries(rows, patient, resource_type, own)
             ]
 
     # Updates.
@@ -321,17 +323,18 @@ class RecordIndex:
             return
         with self._chain.snapshot() as state:
             extractor = Extractor(self._time_zone)
-            authors = {each.author for each in items}
-            members = {each: queries.organization_of_owner(state, each) for each in authors}
+            authors = {version.author for version in items}
+            members = {author: queries.organization_of_owner(state, author) for author in authors}
             extracted = [
-                (each, _listing(state, each, members[each.author], extractor)) for each in items
+                (version, _listing(state, version, members[version.author], extractor))
+                for version in items
             ]
         withdrawn = set(outdated)
         # Read the state inside the transaction, so that any erasure not seen here runs afterward.
         with self._database.writing() as rows, self._chain.snapshot() as state:
-            current = [it for it in extracted if _is_current(state, it[0], withdrawn)]
+            current = [pair for pair in extracted if _is_current(state, pair[0], withdrawn)]
             listings = [listing for _, listing in current]
-            groups = self.visibility.groups(rows, {each.group for each in listings})
+            groups = self.visibility.groups(rows, {listing.group for listing in listings})
             self._index.add(rows, listings, groups)
             for item, listing in current:
                 is_copy = listing.entry is not None and DETAILS_COPY in listing.entry.tokens
@@ -545,7 +548,7 @@ class RecordIndex:
         size, key_of = 0, cache(self.key_of)
         for record, entry in records:
             if size >= BATCH_BYTES:
-                self.add(items, [each.record for each in items if each.record in outdated])
+                self.add(items, [version.record for version in items if version.record in outdated])
                 items, size = [], 0
             content = _opened(contents, record, entry, key_of(name_of(record, entry)))
             if content is None:
@@ -554,7 +557,9 @@ class RecordIndex:
             items.append(index_item(record, entry, content))
             size += len(content)
         # Other members' records do not count, or any member could cause a lasting warning.
-        if own := [(it,) for it, entry in skipped if entry.organization == self._chain.member]:
+        if own := [
+            (record,) for record, entry in skipped if entry.organization == self._chain.member
+        ]:
             with self._database.writing() as rows:
                 rows.many("INSERT INTO undecrypted VALUES (?) ON CONFLICT DO NOTHING", own)
         self.add(items, outdated, height)
@@ -670,7 +675,7 @@ def _without_other_subjects(state: DecodedState, entry: Entry, owner: bytes) -> 
     references, parameters = dict(entry.references), parameters_of(entry.type)
     for name, found in entry.references.items():
         if name in parameters and parameters[name].compartment:
-            references[name] = tuple(each for each in found if not is_another(*each))
+            references[name] = tuple(reference for reference in found if not is_another(*reference))
     return replace(entry, references=references)
 
 
@@ -685,7 +690,7 @@ def _listing(
         resource = with_meta(item.resource, source=source_of(member, item.author))
         if resource["resourceType"] == "Patient" and item.author == owner:
             # A patient could claim another person's number, and take over the searches by it.
-            resource = {name: each for name, each in resource.items() if name != "identifier"}
+            resource = {name: element for name, element in resource.items() if name != "identifier"}
         entry = _without_other_subjects(state, extractor.entry(resource), owner)
         if entry.type == "Patient" and original_of(state, item.record):
             entry = replace(entry, tokens={**entry.tokens, DETAILS_COPY: (("", "true"),)})
@@ -703,8 +708,8 @@ def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> 
     before it moved into `category`, which a reader of that category may not be permitted to see."""
     count = min(last, PAST_VERSIONS_MAX)
     versions: list[PastVersion] = []
-    for each in reversed(queries.record_versions(state, record, count, last - count)):
-        if each.content is not None and each.content.category != category:
+    for version in reversed(queries.record_versions(state, record, count, last - count)):
+        if version.content is not None and version.content.category != category:
             break
-        versions.append(PastVersion(each.version, each.timestamp_ms, each.retracted))
-    return [] if all(each.deleted for each in versions) else versions
+        versions.append(PastVersion(version.version, version.timestamp_ms, version.retracted))
+    return [] if all(version.deleted for version in versions) else versions

@@ -94,8 +94,8 @@ class RecordIndexUpdater:
 
     async def _look_up_senders(self, block: FollowedBlock) -> None:
         """Caches the organization that each transaction sender in `block` belongs to."""
-        senders = {each.sender for each in block.actions}
-        unknown = [each for each in senders if each not in self._organizations]
+        senders = {applied.sender for applied in block.actions}
+        unknown = [sender for sender in senders if sender not in self._organizations]
         if not unknown:
             return
         if len(self._organizations) + len(unknown) > SENDERS_MAX:
@@ -106,9 +106,15 @@ class RecordIndexUpdater:
 
     def _organizations_of(self, senders: Sequence[bytes]) -> dict[bytes, str]:
         with self._chain.snapshot() as state:
-            entries = {each: queries.principal(state, each) for each in senders}
-        return {each: entry.organization for each, entry in entries.items() if entry is not None}
+            entries = {sender: queries.principal(state, sender) for sender in senders}
+        return {
+            sender: entry.organization for sender, entry in entries.items() if entry is not None
+        }
 
 
 def _changes(block: FollowedBlock) -> list[tuple[bytes, Change]]:
-    return [(it.sender, it.action) for it in block.actions if isinstance(it.action, Change)]
+    return [
+        (applied.sender, applied.action)
+        for applied in block.actions
+        if isinstance(applied.action, Change)
+    ]

@@ -99,17 +99,17 @@ SCHEMA: Final = Derived(
 AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]]]] = (
     MappingProxyType(
         {
-            ConsentGrant: lambda it: (owner_of(it.consent),),
-            ConsentRevoke: lambda it: (owner_of(it.consent),),
-            EmergencyOpen: lambda it: (owner_of(it.emergency),),
-            EmergencyClose: lambda it: (owner_of(it.emergency),),
-            ErasureApprove: lambda it: (owner_of(it.erasure),),
+            ConsentGrant: lambda grant: (owner_of(grant.consent),),
+            ConsentRevoke: lambda revoke: (owner_of(revoke.consent),),
+            EmergencyOpen: lambda opening: (owner_of(opening.emergency),),
+            EmergencyClose: lambda closing: (owner_of(closing.emergency),),
+            ErasureApprove: lambda approval: (owner_of(approval.erasure),),
             # Several steps can complete an identity change, whose entry lists its other patients.
-            **dict.fromkeys(IDENTITY_ACTIONS, lambda it: (owner_of(it.change),)),
+            **dict.fromkeys(IDENTITY_ACTIONS, lambda action: (owner_of(action.change),)),
             ProxyAppoint: lambda _: (),  # It affects its sender, whom the action does not name.
-            ProxyRevoke: lambda it: (it.patient,),
-            RecordMove: lambda it: (owner_of(it.record),),
-            RecordReseal: lambda it: (owner_of(it.record),),
+            ProxyRevoke: lambda revoke: (revoke.patient,),
+            RecordMove: lambda move: (owner_of(move.record),),
+            RecordReseal: lambda reseal: (owner_of(reseal.record),),
         }
     )
 )
@@ -131,7 +131,7 @@ RETRY_MS: Final = 60_000
 CATCH_UP_S: Final = 10.0
 """How many seconds a search may spend catching up with the chain before it fails."""
 _BITS: Final[Mapping[Purpose, int]] = MappingProxyType(
-    {each: 1 << index for index, each in enumerate(get_args(Purpose))}
+    {purpose: 1 << index for index, purpose in enumerate(get_args(Purpose))}
 )
 _EVERY_PURPOSE: Final = sum(_BITS.values())
 _SHARED_GROUPS: Final = MappingProxyType({_EVERY_PURPOSE: 0, _EVERY_PURPOSE - _BITS[RESEARCH]: -1})
@@ -281,16 +281,16 @@ class Visibility:
         with self._chain.snapshot() as state:
             for owner, wanted in by_owner.items():
                 if queries.organization_of_owner(state, owner) is not None:
-                    found.update((each, 0) for each in wanted)
+                    found.update((group, 0) for group in wanted)
                     continue
                 known = _groups_of(rows, owner)
                 if new := sorted(wanted - known.keys()):
                     first = 1 + (rows.value("SELECT MAX(id) FROM grp") or 0)
-                    added = [(number, *each) for number, each in enumerate(new, first)]
+                    added = [(number, *group) for number, group in enumerate(new, first)]
                     rows.many("INSERT INTO grp VALUES (?, ?, ?, ?, 0)", added)
                     self._update(rows, state, owner)
                     known = _groups_of(rows, owner)
-                found.update((each, known[each][1]) for each in wanted)
+                found.update((group, known[group][1]) for group in wanted)
         return found
 
     def forget(self, rows: Rows, owner: bytes, record: bytes | None = None) -> None:
@@ -299,7 +299,7 @@ class Visibility:
         if record is not None:
             rows.run("DELETE FROM withheld WHERE record = ?", (record,))
             return
-        gone = [each[:1] for each in _groups_of(rows, owner).values()]
+        gone = [group[:1] for group in _groups_of(rows, owner).values()]
         rows.many("DELETE FROM permission WHERE grp = ?", gone)
         rows.many("DELETE FROM grp WHERE id = ?", gone)
         _clear(rows, owner)
@@ -425,17 +425,17 @@ class Visibility:
 
     def _follow(self, after: int, last: int, stored: int) -> None:
         blocks = map(self._blocks.read, range(after + 1, last + 1))
-        followed = [each for block in blocks for each in block.actions]
-        actions = [each.action for each in followed]
+        followed = [applied for block in blocks for applied in block.actions]
+        actions = [applied.action for applied in followed]
         checkpoint = last - stored >= CHECKPOINT_BLOCKS
         if actions or checkpoint:
             # Take the write lock even to find that a patient is not indexed, because a writer may
             # be adding their first group from an older state. Empty transactions are not synced.
             with self._database.writing() as rows, self._chain.snapshot() as state:
                 changes = (
-                    each for each in actions if isinstance(each, RecordAmend | RecordRetract)
+                    action for action in actions if isinstance(action, RecordAmend | RecordRetract)
                 )
-                self._outdate(rows, [each.record for each in changes])
+                self._outdate(rows, [change.record for change in changes])
                 if _schedule_affected(rows, state, followed) or checkpoint:
                     cursors.advance(rows, self.name, last)
                     self._stored = last
@@ -455,7 +455,7 @@ class Visibility:
         decided = self._decide(state, groups, all_readers, UPDATE_COST_MAX)
         permitted, named = _permitted(rows, owner), _named_readers(rows, owner)
         _clear(rows, owner)
-        rows.many("DELETE FROM permission WHERE grp = ?", [each[:1] for each in groups.values()])
+        rows.many("DELETE FROM permission WHERE grp = ?", [group[:1] for group in groups.values()])
         # Other authors' records never share a group, so an ending consent rewrites no index rows.
         is_decided = not any(decided.undecided.values())
         shared = decided.shared_groups(self._chain.owner) if is_decided else {}
@@ -466,11 +466,15 @@ class Visibility:
                 self._regroup(rows, *key, indexed)
                 groups[key] = (number, indexed)
         self._store(rows, owner, groups, decided)
-        readers = [(self._number(each), owner, left) for each, left in decided.undecided.items()]
+        readers = [
+            (self._number(reader), owner, left) for reader, left in decided.undecided.items()
+        ]
         rows.many("INSERT INTO named_reader VALUES (?, ?)", [r[:2] for r in readers if r[0]])
-        left = [(*each, int(decided.failed)) for each in readers if each[2]]
+        left = [(*reader, int(decided.failed)) for reader in readers if reader[2]]
         rows.many("INSERT INTO undecided VALUES (?, ?, ?, ?)", left)
-        widened = {GroupKey(owner, *each[:2]) for each in _permitted(rows, owner) - permitted}
+        widened = {
+            GroupKey(owner, *permission[:2]) for permission in _permitted(rows, owner) - permitted
+        }
         # A reader who is no longer named may have had a denial, and so may gain any group.
         stamp_groups(rows, groups if left or named - _named_readers(rows, owner) else widened)
 
@@ -491,7 +495,7 @@ class Visibility:
             for reader, purposes in decided.undecided.items():
                 permitted = PermittedPeriods(state, member, reader, groups, at_ms)
                 decided.until_ms = min(decided.until_ms, permitted.until_ms)
-                for purpose, bit in (each for each in _BITS.items() if each[1] & purposes):
+                for purpose, bit in (pair for pair in _BITS.items() if pair[1] & purposes):
                     decided.cost += permitted.cost
                     if decided.cost > cost_max:
                         return decided
@@ -531,17 +535,21 @@ class Visibility:
 def _schedule_affected(rows: Rows, state: DecodedState, followed: Sequence[FollowedAction]) -> bool:
     """Schedules permission updates for the patients whose access rules `followed` may change.
     Returns whether any of those patients has records in the search index."""
-    actions = [each.action for each in followed if type(each.action) in AFFECTED_PATIENTS]
-    named = {patient for each in actions for patient in AFFECTED_PATIENTS[type(each)](each)}
-    named.update(each.sender for each in followed if isinstance(each.action, ProxyAppoint))
+    actions = [applied.action for applied in followed if type(applied.action) in AFFECTED_PATIENTS]
+    named = {patient for action in actions for patient in AFFECTED_PATIENTS[type(action)](action)}
+    named.update(applied.sender for applied in followed if isinstance(applied.action, ProxyAppoint))
     changes = (
-        IDENTITY_CHANGE.get(state, it.change) for it in actions if isinstance(it, ChangeStep)
+        IDENTITY_CHANGE.get(state, action.change)
+        for action in actions
+        if isinstance(action, ChangeStep)
     )
-    named.update(patient for each in changes if each is not None for patient in each.patients)
+    named.update(patient for change in changes if change is not None for patient in change.patients)
     indexed = [
-        each
-        for each in sorted({each for patient in named for each in person_of(state, patient).ids})
-        if rows.one("SELECT 1 FROM grp WHERE owner = ? LIMIT 1", (each,))
+        owner
+        for owner in sorted(
+            {linked for patient in named for linked in person_of(state, patient).ids}
+        )
+        if rows.one("SELECT 1 FROM grp WHERE owner = ? LIMIT 1", (owner,))
     ]
     for patient in indexed:
         _schedule(rows, patient, 0)
@@ -570,7 +578,7 @@ def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
     the one reserved for those records, and the one that the search index uses for them now. The two
     differ if all staff may see the records, which then use a shared group."""
     found = rows.all("SELECT category, author, id, carried FROM grp WHERE owner = ?", (owner,))
-    return {GroupKey(owner, each[0], each[1]): (each[2], each[3]) for each in found}
+    return {GroupKey(owner, row[0], row[1]): (row[2], row[3]) for row in found}
 
 
 def _permitted(rows: Rows, owner: bytes) -> set[tuple[Any, ...]]:
@@ -591,7 +599,7 @@ def group_numbers(rows: Rows, groups: Iterable[GroupKey]) -> list[int]:
     """Returns the permission group that belongs exclusively to each (owner, category, author) in
     `groups`, leaving out those that have no indexed records."""
     select = "SELECT id FROM grp WHERE owner = ? AND category = ? AND author = ?"
-    return [number for each in groups for (number,) in rows.all(select, each)]
+    return [number for group in groups for (number,) in rows.all(select, group)]
 
 
 def _schedule(rows: Rows, owner: bytes, at_ms: int) -> None:

@@ -67,7 +67,7 @@ class KnownPatients:
         """Returns a context manager that locks the patient numbers of `people` while they are
         registered. A concurrent request for the same person waits, and then finds the new
         patient."""
-        return self._claims.claimed(number for each in people for number in self.numbers(each))
+        return self._claims.claimed(number for person in people for number in self.numbers(person))
 
     @property
     def systems(self) -> frozenset[str]:
@@ -93,10 +93,10 @@ class KnownPatients:
         patients with conflicting demographics, or to several different people.
         """
         numbers, state = self.numbers(person), self._state()
-        known = [each for number in numbers for each in self._with_number(state, number)]
+        known = [holder for number in numbers for holder in self._with_number(state, number)]
         known += [(patient, other) for patient, other in more if numbers & self.numbers(other)]
         if not known:
-            retired = {survivor(state, owner_of(each)) for each in self._retired(state, person)}
+            retired = {survivor(state, owner_of(record)) for record in self._retired(state, person)}
             if len(retired) > 1:
                 raise AnotherPerson(("identifier",))
             return min(retired, default=None)
@@ -109,7 +109,9 @@ class KnownPatients:
         ]
         same = sorted({patient for patient, elements in differing if not elements})
         if not same:
-            raise AnotherPerson(sorted({each for _, elements in differing for each in elements}))
+            raise AnotherPerson(
+                sorted({element for _, elements in differing for element in elements})
+            )
         for pair in combinations(same, 2):
             if are_separated(state, *pair) or _differences(details[pair[0]], details[pair[1]]):
                 raise AnotherPerson(("identifier",))
@@ -154,15 +156,15 @@ class KnownPatients:
         patient, state = self.recognize(person), self._state()
         if patient is None:
             return []
-        is_incomplete = any(changes(each, person) for each in self._details(state, patient))
+        is_incomplete = any(changes(details, person) for details in self._details(state, patient))
         owners = person_of(state, patient).merged(patient) if is_incomplete else (patient,)
         found = {
             record
             for number in self.numbers(person)
             for record, other in self._persons.patients_with_number(number)
             if owner_of(record) in owners and not contradictions(person, other)
-        } or {each for each in self._retired(state, person) if owner_of(each) in owners}
-        return sorted(found, key=lambda each: (owner_of(each) != patient, each))
+        } or {record for record in self._retired(state, person) if owner_of(record) in owners}
+        return sorted(found, key=lambda record: (owner_of(record) != patient, record))
 
     def holders(self, number: str) -> set[bytes] | None:
         """Returns the pseudonyms of the patients who have the patient number `number`. Returns None
@@ -215,7 +217,9 @@ class KnownPatients:
                 elements = ("identifier",)
         # The person's other Patients may know details that this one lacks.
         differing = contradictions(person, *self._details(self._state(), owner_of(record)))
-        if elements := elements or tuple(it for it in differing if not current.values(it)):
+        if elements := elements or tuple(
+            detail for detail in differing if not current.values(detail)
+        ):
             raise AnotherPerson(elements)
 
     def check_stays_apart(
@@ -234,12 +238,17 @@ class KnownPatients:
         own = survivor(state, owner_of(stored.record))
         # If a correction removed the name or birth date, the update that adds them completes it.
         is_unfinished = not current.similarity_keys() and any(
-            {"name", "birthDate"}.intersection(each.elements) for each in stored.corrections
+            {"name", "birthDate"}.intersection(correction.elements)
+            for correction in stored.corrections
         )
         changed = losses(current, person) or (losses(person, current) if is_unfinished else ())
         if is_correction or is_unfinished:
             taken = numbers if changes(current, person) else numbers - self.numbers(current)
-            if any(patient != own for it in taken for patient, _ in self._with_number(state, it)):
+            if any(
+                patient != own
+                for number in taken
+                for patient, _ in self._with_number(state, number)
+            ):
                 raise AnotherPerson(("identifier",))
         if not changed:
             return
@@ -254,8 +263,10 @@ class KnownPatients:
         first. If `patient` is given, returns only those of that person, under any of their
         pseudonyms."""
         owners = (None,) if patient is None else person_of(self._state(), patient).merged(patient)
-        found = (each for owner in owners for each in self._persons.corrections(owner))
-        return sorted(found, key=lambda each: (each.time_ms, each.version), reverse=True)
+        found = (correction for owner in owners for correction in self._persons.corrections(owner))
+        return sorted(
+            found, key=lambda correction: (correction.time_ms, correction.version), reverse=True
+        )
 
     def says_less(self, record: bytes, person: Demographics) -> bool:
         """Returns whether replacing the Patient in `record` with `person` would lose information,
@@ -282,24 +293,29 @@ class KnownPatients:
         state = self._state()
         found: dict[tuple[bytes, bytes], tuple[str, ...]] = {}
         for number in issued_by(self._persons.shared_numbers(), self._systems):
-            for (one, first), (other, second) in combinations(self._with_number(state, number), 2):
-                pair = (min(one, other), max(one, other))
-                if one != other and not are_separated(state, one, other):
+            for (owner, first), (other, second) in combinations(
+                self._with_number(state, number), 2
+            ):
+                pair = (min(owner, other), max(owner, other))
+                if owner != other and not are_separated(state, owner, other):
                     differs = contradictions(first, second)
                     found[pair] = min(found.get(pair, differs), differs, key=len)
         alike = dict.fromkeys(
             (min(ids), max(ids))
             for entries in self._persons.similar_patients()
-            for one, other in combinations(entries, 2)
-            if one.person.sex and one.person.sex == other.person.sex
-            if len(ids := {survivor(state, owner_of(each.record)) for each in (one, other)}) == 2
+            for entry, other in combinations(entries, 2)
+            if entry.person.sex and entry.person.sex == other.person.sex
+            if len(ids := {survivor(state, owner_of(similar.record)) for similar in (entry, other)})
+            == 2
             and not are_separated(state, *ids)
         )
         numbered = [Duplicate(*pair, True, differs) for pair, differs in sorted(found.items())]
         likely = [Duplicate(*pair, False, ()) for pair in sorted(alike) if pair not in found]
         requested = None if patient is None else survivor(state, patient)
         return tuple(
-            each for each in (*numbered, *likely) if requested in {None, each.patient, each.other}
+            duplicate
+            for duplicate in (*numbered, *likely)
+            if requested in {None, duplicate.patient, duplicate.other}
         )
 
     def _with_number(
@@ -313,9 +329,9 @@ class KnownPatients:
         number, which data that arrives late may still use. A Patient whose personal details
         conflict with `person` is left out, because the number may have been reassigned."""
         for number in self.numbers(person):
-            for each in self._persons.patients_who_had(number):
-                if not contradictions(person, *self._details(state, owner_of(each.record))):
-                    yield each.record
+            for entry in self._persons.patients_who_had(number):
+                if not contradictions(person, *self._details(state, owner_of(entry.record))):
+                    yield entry.record
 
     def _stored(self, record: bytes) -> Demographics:
         entry = self._persons.entry(record)
@@ -327,7 +343,7 @@ class KnownPatients:
         """Returns the demographics in this organization's Patient records for `patient`, including
         those under merged pseudonyms."""
         ids = person_of(state, patient).merged(patient)
-        return [person for each in ids for _, person in self._persons.patients_of(each)]
+        return [person for linked in ids for _, person in self._persons.patients_of(linked)]
 
     def _state(self) -> DecodedState:
         return decoded(self._chain.state)
@@ -340,6 +356,6 @@ def _differences(ones: Sequence[Demographics], others: Sequence[Demographics]) -
     return tuple(
         detail
         for detail in DETAILS
-        if (known := [each for each in ones if each.values(detail)])
-        and all(detail in contradictions(each, *others) for each in known)
+        if (known := [person for person in ones if person.values(detail)])
+        and all(detail in contradictions(person, *others) for person in known)
     )

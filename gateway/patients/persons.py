@@ -107,9 +107,9 @@ class Persons:
             row = (tag, self._tag(owner), self._tag(owner, category), sealed)
             rows.run("INSERT INTO person (tag, owner, category, sealed) VALUES (?, ?, ?, ?)", row)
             if entry.is_ours:
-                terms = {(_NUMBER, self._term(each), tag) for each in person.numbers}
-                terms |= {(_RETIRED, self._term(each), tag) for each in person.former}
-                terms |= {(_SIMILARITY, self._term(each), tag) for each in person.similarity_keys()}
+                terms = {(_NUMBER, self._term(number), tag) for number in person.numbers}
+                terms |= {(_RETIRED, self._term(number), tag) for number in person.former}
+                terms |= {(_SIMILARITY, self._term(key), tag) for key in person.similarity_keys()}
                 if corrections:
                     terms.add((_CORRECTED, self._term(""), tag))
                 rows.many("INSERT INTO person_term (kind, term, tag) VALUES (?, ?, ?)", terms)
@@ -117,16 +117,16 @@ class Persons:
     def entry(self, record: bytes) -> PatientEntry | None:
         """Returns the stored demographics of a Patient record by any author, or None."""
         found = self._entries("SELECT tag, sealed FROM person WHERE tag = ?", self._tag(record))
-        return next((each for each in found if each.record == record), None)
+        return next((entry for entry in found if entry.record == record), None)
 
     def patients_of(self, owner: bytes) -> tuple[tuple[bytes, Demographics], ...]:
         """Returns the ID and demographics of each Patient record that this organization wrote for
         `owner`."""
-        return tuple((each.record, each.person) for each in self._own_entries(owner))
+        return tuple((entry.record, entry.person) for entry in self._own_entries(owner))
 
     def categories(self, owner: bytes) -> set[bytes]:
         """Returns the categories of this organization's Patient records for `owner`."""
-        return {each.category for each in self._own_entries(owner)}
+        return {entry.category for entry in self._own_entries(owner)}
 
     def patients_with_number(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
         """Returns (record ID, demographics) for each of this organization's Patient records that
@@ -143,19 +143,19 @@ class Persons:
         """Returns this organization's Patient records that list `number` as a former patient
         number."""
         found = self._with_term(_RETIRED, number)
-        return [each for each in found if each.is_ours and number in each.person.former]
+        return [entry for entry in found if entry.is_ours and number in entry.person.former]
 
     def patients_like(self, person: Demographics) -> set[bytes]:
         """Returns the pseudonyms of this organization's patients who have the same family name and
         birth date as `person`."""
-        found = (self._with_term(_SIMILARITY, each) for each in person.similarity_keys())
-        return {owner_of(each.record) for entries in found for each in entries}
+        found = (self._with_term(_SIMILARITY, key) for key in person.similarity_keys())
+        return {owner_of(entry.record) for entries in found for entry in entries}
 
     def corrections(self, owner: bytes | None) -> list[Correction]:
         """Returns the changes of personal details in this organization's Patient records for
         `owner`, or for all patients if `owner` is None."""
         found = self._with_term(_CORRECTED, "") if owner is None else self._own_entries(owner)
-        return [correction for each in found for correction in each.corrections]
+        return [correction for entry in found for correction in entry.corrections]
 
     def _with_term(self, kind: int, text: str) -> list[PatientEntry]:
         sql = "SELECT tag, sealed FROM person_term JOIN person USING (tag) WHERE kind=? AND term=?"
@@ -190,12 +190,12 @@ class Persons:
 
     def _own_entries(self, owner: bytes) -> list[PatientEntry]:
         found = self._entries("SELECT tag, sealed FROM person WHERE owner = ?", self._tag(owner))
-        return [each for each in found if each.is_ours and owner_of(each.record) == owner]
+        return [entry for entry in found if entry.is_ours and owner_of(entry.record) == owner]
 
     def _entries(self, sql: str, *arguments: bytes | int) -> list[PatientEntry]:
         with self._database.reading() as rows:
             found = [self._decrypt(*row) for row in rows.all(sql, arguments)]
-        return sorted(found, key=lambda each: each.record)
+        return sorted(found, key=lambda entry: entry.record)
 
     def _decrypt(self, tag: bytes, sealed: bytes) -> PatientEntry:
         entry = self._database.decode("person", _ENTRY.decode, sealed, "person", tag)

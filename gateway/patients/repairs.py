@@ -120,7 +120,7 @@ class _Record:
 
     def sealed(self) -> list[tuple[bytes, int]]:
         """Returns (record ID, version number) for each version that is not a retraction."""
-        return [(self.id, each.version) for each in self.versions if not each.retracted]
+        return [(self.id, version.version) for version in self.versions if not version.retracted]
 
 
 class _Move(NamedTuple):
@@ -238,25 +238,29 @@ class PatientRepairs:
             home = check_registered(state, into, "into").organization
             theirs = self._records(into, {home, acting_for(state, home) or home})
             ours = [
-                one
-                for each in person_of(state, patient).merged(patient)
-                for one in self._records(each)
+                record
+                for merged in person_of(state, patient).merged(patient)
+                for record in self._records(merged)
             ]
-            return ours, [each for each in theirs if not each.retracted]
+            return ours, [record for record in theirs if not record.retracted]
 
         ours, theirs = await in_thread(find)
-        own = [one async for part in self._patients(actor, ours, required=True) for one in part]
+        own = [pair async for part in self._patients(actor, ours, required=True) for pair in part]
         found = await anext(self._patients(actor, theirs, required=False), None)
-        card = [it for _, it in found or ()]
-        current = [it for each, it in own if owner_of(each.id) == patient and not each.retracted]
-        for one in current or [{}]:
-            differing = [unproven(one, other, now_ms) for other in card or [{}]]
+        card = [resource for _, resource in found or ()]
+        current = [
+            resource
+            for record, resource in own
+            if owner_of(record.id) == patient and not record.retracted
+        ]
+        for resource in current or [{}]:
+            differing = [unproven(resource, other, now_ms) for other in card or [{}]]
             if all(differing):
                 raise AnotherPerson(min(differing, key=len))
         async with self._proposing:
             if change := await in_thread(lambda: self._undecided("join", patient, into, actor)):
                 return change
-            corrections = await self._corrections(actor, [each for each, _ in own])
+            corrections = await self._corrections(actor, [record for record, _ in own])
             change = self._chain.builder().new_case(patient)
             proposal = PatientJoin(change, actor, into, corrections)
             await self._writer.write([], lambda draft: draft.builder.add(proposal), token=token)
@@ -296,8 +300,12 @@ class PatientRepairs:
     async def _corrections(self, actor: bytes, patients: Sequence[_Record]) -> tuple[Signer, ...]:
         """Returns who changed a name or birth date in the Patient records `patients`, and when.
         Their versions are read on behalf of `actor`."""
-        opened = await self._read(actor, [one for each in patients for one in each.sealed()])
-        versions = sorted(opened.values(), key=lambda it: (it.entry.timestamp_ms, it.entry.version))
+        opened = await self._read(
+            actor, [version for record in patients for version in record.sealed()]
+        )
+        versions = sorted(
+            opened.values(), key=lambda version: (version.entry.timestamp_ms, version.entry.version)
+        )
         return tuple(
             Signer(after.entry.actor, after.entry.timestamp_ms)
             for before, after in pairwise(versions)
@@ -322,14 +330,14 @@ class PatientRepairs:
         named = set(chosen)
         # Patient records come next, because the other records are assigned by referring to them.
         patients = dict(await self._chain.in_thread(lambda: self._persons.patients_of(patient)))
-        records.sort(key=lambda each: (each.id not in named, each.id not in patients))
+        records.sort(key=lambda record: (record.id not in named, record.id not in patients))
         records, unexamined = records[:RECORDS_MAX], records[RECORDS_MAX:]
-        if not named <= {each.id for each in records}:
+        if not named <= {record.id for record in records}:
             raise Rejected("record.unknown", "records")
         if chosen:
             await self._chain.in_thread(lambda: self._check_not_held(patient))
-        opened = await self._read(actor, [each.sealed()[-1] for each in records], chosen)
-        first = {each.id: each.versions[0].transaction for each in records}
+        opened = await self._read(actor, [record.sealed()[-1] for record in records], chosen)
+        first = {record.id: record.versions[0].transaction for record in records}
         stored = (
             StoredRecord(record, first[record], resource_in(opened[record, version].content))
             for record, version in opened
@@ -377,7 +385,7 @@ class PatientRepairs:
         return change, proposal.other
 
     def wants(self, block: FollowedBlock) -> bool:
-        return any(type(each.action) in IDENTITY_ACTIONS for each in block.actions)
+        return any(type(applied.action) in IDENTITY_ACTIONS for applied in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Moves the records of each completed separation that `block` affects."""
@@ -403,12 +411,14 @@ class PatientRepairs:
         for patient in set(map(owner_of, records)):
             for change, entry in await in_thread(partial(self._changes, patient, "separation")):
                 wanted = await in_thread(partial(self._with_copies, records))
-                listed = [each for each in wanted if each in entry.records]
+                listed = [record for record in wanted if record in entry.records]
                 if listed and entry.patients[1] == to and self._moves_records(entry):
                     await self._move(
                         await in_thread(partial(self._move_for, change, entry)), listed
                     )
-        return [each for each in records if is_record_erased(decoded(self._chain.state), each)]
+        return [
+            record for record in records if is_record_erased(decoded(self._chain.state), record)
+        ]
 
     def _with_copies(self, records: Collection[bytes]) -> list[bytes]:
         """Returns `records`, and the emergency summary's copies of the Patients among them."""
@@ -423,9 +433,9 @@ class PatientRepairs:
         patient, other = entry.patients[:2]
         ids = {
             record: self._moved_id(record, other)
-            for _, each in self._changes(patient, "separation")
-            if each.patients[1] == other and each.status != "withdrawn"
-            for record in each.records
+            for _, change in self._changes(patient, "separation")
+            if change.patients[1] == other and change.status != "withdrawn"
+            for record in change.records
         }
         theirs = [record for record, _ in self._persons.patients_of(other)]
         subject = theirs[0] if len(theirs) == 1 else other
@@ -435,7 +445,7 @@ class PatientRepairs:
         """Returns the records of a separation with the Patients first, so that new data for their
         numbers reaches the right person while the rest is moving."""
         patients = self._with_copies(dict(self._persons.patients_of(entry.patients[0])))
-        return sorted(entry.records, key=lambda each: each not in patients)
+        return sorted(entry.records, key=lambda record: record not in patients)
 
     def _uncopied(self, move: _Move, record: bytes) -> range:
         """Returns the numbers of the versions of `record` that have yet to be copied."""
@@ -484,7 +494,9 @@ class PatientRepairs:
                 with chain.snapshot() as state:
                     versions = queries.record_versions(state, record, room, numbers[0] - 1)
                 sizes = [
-                    it for it in accumulate(map(chain.content_size, versions)) if it <= room_bytes
+                    size
+                    for size in accumulate(map(chain.content_size, versions))
+                    if size <= room_bytes
                 ]
                 if parts and (numbers[-1] > room or len(sizes) < len(numbers)):
                     break
@@ -572,17 +584,24 @@ class PatientRepairs:
         the IDs of the records that could be read."""
         change, actor, ids, subject = move
         # A move cites a read even if only a retraction is left to copy.
-        reads = {it.id: it.sealed() or [(it.id, it.versions[0].version - 1)] for it in records}
-        opened = await self._read(actor, [one for each in reads.values() for one in each])
-        readable = [each for each in records if opened.keys() >= set(reads[each.id])]
+        reads = {
+            record.id: record.sealed() or [(record.id, record.versions[0].version - 1)]
+            for record in records
+        }
+        opened = await self._read(
+            actor, [version for versions in reads.values() for version in versions]
+        )
+        readable = [record for record in records if opened.keys() >= set(reads[record.id])]
         if len(readable) < len(records):
             _LOG.warning("some records were not moved because the proposer may no longer read them")
         if not readable:
             return []
         destinations = await self._chain.in_thread(
             lambda: {
-                it.name: self._destination(ids[it.record], it.record, it.name.category)
-                for it in opened.values()
+                version.name: self._destination(
+                    ids[version.record], version.record, version.name.category
+                )
+                for version in opened.values()
             }
         )
 
@@ -591,7 +610,7 @@ class PatientRepairs:
                 new, last = ids[record.id], record.versions[-1]
                 copy = ids.get(copy_id(record.id, self._chain.owner))
                 also = () if copy is None else (copy,)
-                for version in (opened[each] for each in record.sealed()):
+                for version in (opened[sealed] for sealed in record.sealed()):
                     destination = destinations[version.name]
                     content = with_new_ids(version.content, ids)
                     content = with_new_subject(content, owner_of(record.id), subject)
@@ -607,7 +626,7 @@ class PatientRepairs:
                 draft.builder.add(RecordMove(change, access, record.id, last.version, new))
 
         await self._writer.write(list(dict.fromkeys(destinations.values())), compose, actor=actor)
-        return [each.id for each in readable]
+        return [record.id for record in readable]
 
     def _destination(self, new: bytes, old: bytes, category: bytes) -> Destination:
         """Returns the owner and category to write to when the record `old` in `category` moves to
@@ -621,4 +640,8 @@ class PatientRepairs:
 
 def _patients_in(opened: Iterable[Opened]) -> list[tuple[bytes, dict[str, Value]]]:
     resources = ((found.record, resource_in(found.content)) for found in opened)
-    return [(record, it) for record, it in resources if it.get("resourceType") == "Patient"]
+    return [
+        (record, resource)
+        for record, resource in resources
+        if resource.get("resourceType") == "Patient"
+    ]

@@ -62,7 +62,7 @@ class PatientWebhook:
         """Notifies the webhook of `block`, retrying until that succeeds or the block is too old."""
         patients = await self._chain.in_thread(lambda: set(self._affected_patients(block)))
         body = msgspec.json.encode(
-            {"height": block.height, "patients": sorted(each.hex() for each in patients)}
+            {"height": block.height, "patients": sorted(patient.hex() for patient in patients)}
         )
         pauses = backoff(RETRY_S_MIN, RETRY_S_MAX)
         while patients and self.wants(block):
@@ -76,10 +76,12 @@ class PatientWebhook:
 
     def _affected_patients(self, block: FollowedBlock) -> Iterator[bytes]:
         with self._chain.snapshot() as state:
-            for each in block.actions:
-                if self._is_routine(state, each.action, block.timestamp_ms):
+            for applied in block.actions:
+                if self._is_routine(state, applied.action, block.timestamp_ms):
                     continue
-                for patient in map(owner_of, subjects_of(each.action, block.timestamp_ms, state)):
+                for patient in map(
+                    owner_of, subjects_of(applied.action, block.timestamp_ms, state)
+                ):
                     entry = self._own_principal(state, patient)
                     if entry and entry.kind == "patient":
                         yield patient

@@ -118,7 +118,7 @@ class ReaderIntroducer:
         self._staff = staff
 
     def wants(self, block: FollowedBlock) -> bool:
-        if any(type(each.action) in KEY_CHANGES for each in block.actions):
+        if any(type(applied.action) in KEY_CHANGES for applied in block.actions):
             return True
         state, member = self._chain.state, self._chain.member
         return may_have_access(state, block, lambda entry: entry.organization == member)
@@ -130,7 +130,7 @@ class ReaderIntroducer:
         for start in range(0, len(due), TRANSACTION_NAMES_MAX):
             part = due[start : start + TRANSACTION_NAMES_MAX]
             if not await self._introduce(part):
-                await asyncio.gather(*(self._introduce([each]) for each in part))
+                await asyncio.gather(*(self._introduce([pending]) for pending in part))
 
     def _find_pending(self, block: FollowedBlock) -> list[_Introduction]:
         with self._chain.snapshot() as state:
@@ -152,14 +152,16 @@ class ReaderIntroducer:
             if (name := self._staff.reader_of(entry)) is None:
                 continue
             readers = self._readers(state, patient)
-            if any(each.key for each in readers) and not scope_of(state, patient).erased:
+            if any(reader.key for reader in readers) and not scope_of(state, patient).erased:
                 yield _Introduction(access, name, readers)
 
     def _readers_since_ms(self, state: DecodedState, patient: bytes) -> int:
         """Returns when an ID last began to govern `patient`, or such an ID got new keys."""
         rights, at_ms = person_of(state, patient).authorities(patient), self._chain.next_block_ms()
         return max(
-            max(it.from_ms, changed_ms(state, it.governor)) for it in rights if it.from_ms <= at_ms
+            max(right.from_ms, changed_ms(state, right.governor))
+            for right in rights
+            if right.from_ms <= at_ms
         )
 
     def _readers(self, state: DecodedState, patient: bytes) -> tuple[Recipient, ...]:
@@ -168,8 +170,8 @@ class ReaderIntroducer:
         governors = person_of(state, patient).governors(patient, at_ms)
         proxies = [
             proxy
-            for each in governors
-            for proxy, entry in APPOINTMENT.scan(state, each)
+            for governor in governors
+            for proxy, entry in APPOINTMENT.scan(state, governor)
             if is_active(entry, at_ms)
         ]
         people = list(dict.fromkeys((*governors, *proxies)))
@@ -179,9 +181,9 @@ class ReaderIntroducer:
                 "proxies; the patient can end unused appointments",
                 len(people) - RECIPIENTS_MAX,
             )
-        found = [(each, queries.principal(state, each)) for each in people[:RECIPIENTS_MAX]]
+        found = [(person, queries.principal(state, person)) for person in people[:RECIPIENTS_MAX]]
         return tuple(
-            Recipient(each, entry.encryption_key) for each, entry in found if entry is not None
+            Recipient(person, entry.encryption_key) for person, entry in found if entry is not None
         )
 
     async def _introduce(self, due: Sequence[_Introduction]) -> bool:
@@ -190,9 +192,11 @@ class ReaderIntroducer:
         builder = self._chain.builder()
 
         def seal() -> None:
-            for each in due:
-                note = builder.note(each.name, owner_of(each.access), each.readers)
-                builder.add(ReaderIntroduce(each.access, note))
+            for introduction in due:
+                note = builder.note(
+                    introduction.name, owner_of(introduction.access), introduction.readers
+                )
+                builder.add(ReaderIntroduce(introduction.access, note))
 
         await self._chain.in_thread(seal)
         try:
@@ -210,10 +214,12 @@ def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[bytes]:
     yield from logged_accesses(block)
     changed = principals_with_new_keys(state, block)
     changed += [
-        it.patients[0]
-        for it in changes_in(state, block).values()
-        if it.kind in {"merge", "join"} and it.status == "completed"
+        change.patients[0]
+        for change in changes_in(state, block).values()
+        if change.kind in {"merge", "join"} and change.status == "completed"
     ]
-    for patient in sorted({one for each in changed for one in person_of(state, each).ids}):
+    for patient in sorted(
+        {linked for changed_patient in changed for linked in person_of(state, changed_patient).ids}
+    ):
         for key, _ in state.scan(ACCESS.prefix + patient):
             yield key.removeprefix(ACCESS.prefix)

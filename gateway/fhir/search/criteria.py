@@ -130,7 +130,7 @@ def depth(criterion: Criterion) -> int:
         case Filter() | Composite() | Missing():
             return 0
         case Chain(branches=branches):
-            return 1 + max(depth(each) for _, each in branches)
+            return 1 + max(depth(branch) for _, branch in branches)
         case Has(criterion=inner):
             return 1 + depth(inner)
 
@@ -145,8 +145,8 @@ def parameters(criterion: Criterion, resource_type: str) -> Iterator[tuple[str, 
             yield resource_type, criterion.parameter
         case Chain(parameter=parameter, branches=branches):
             yield resource_type, parameter
-            for each, inner in branches:
-                yield from parameters(inner, each)
+            for branch_type, inner in branches:
+                yield from parameters(inner, branch_type)
         case Has(type=source, parameter=parameter, criterion=inner):
             yield source, parameter
             yield from parameters(inner, source)

@@ -129,8 +129,10 @@ def has_long_lots(goods: Collection[Goods]) -> bool:
     """Returns True if the lots of `goods` have too much text for `recall_tokens` to read it all.
     Every recall must then find these goods."""
     lots = {lot for _, lot, _ in goods}
-    parts = (it for lot in lots for it in LIST.split(lot))
-    return sum(map(len, lots)) > _LOT_TEXT_MAX or any(len(it) > CODE_CHARACTERS_MAX for it in parts)
+    parts = (part for lot in lots for part in LIST.split(lot))
+    return sum(map(len, lots)) > _LOT_TEXT_MAX or any(
+        len(part) > CODE_CHARACTERS_MAX for part in parts
+    )
 
 
 def recall_terms_of(resource_type: str, resource: dict[str, Value]) -> set[tuple[str, str]]:
@@ -164,7 +166,7 @@ class Extractor:
         for values_max in _VALUES_CUT:
             whole = _Extraction(values_max, self._zone)
             whole.merge(
-                self._part(known_type, names, {each: resource[each] for each in fields}, values_max)
+                self._part(known_type, names, {name: resource[name] for name in fields}, values_max)
                 for fields, names in groups.items()
             )
             whole.take_goods(known_type, resource)
@@ -237,7 +239,7 @@ class _Extraction:
         is_measurement = resource_type == "Observation" and _is_measurement(resource)
         if is_measurement and "component" in resource:
             parts = objects_at(resource, ("component",))
-            is_measurement = all(_is_measurement(each) for _, each in parts)
+            is_measurement = all(_is_measurement(part) for _, part in parts)
         if resource_type in GOODS_TYPES:
             if not is_measurement or goods_used(resource):
                 self._take_stated(resource)
@@ -247,8 +249,14 @@ class _Extraction:
     def take_special(self, resource_type: str, resource: dict[str, Value]) -> None:
         """Collects a Binary's security context, a Patient's old numbers, and composite values."""
         if resource_type == "Patient":
-            old = (it for _, it in objects_at(resource, ("identifier",)) if it.get("use") == "old")
-            numbers = {(_text(it.get("value"))[:CODE_CHARACTERS_MAX], "true") for it in old}
+            old = (
+                identifier
+                for _, identifier in objects_at(resource, ("identifier",))
+                if identifier.get("use") == "old"
+            )
+            numbers = {
+                (_text(identifier.get("value"))[:CODE_CHARACTERS_MAX], "true") for identifier in old
+            }
             if kept := tuple(sorted(numbers)[: self.values_max]):
                 self.tokens[FORMER_NUMBER] = kept
         if resource_type == "Binary":
@@ -280,7 +288,7 @@ class _Extraction:
 
     def _take_stated(self, resource: dict[str, Value]) -> None:
         used = identifiers_used(resource)
-        named = {it for it in used if max(map(len, it)) <= CODE_CHARACTERS_MAX}
+        named = {goods for goods in used if max(map(len, goods)) <= CODE_CHARACTERS_MAX}
         found = goods_in(resource)
         kept = list(islice(found, self.values_max))
         self.goods = tuple(
@@ -289,10 +297,10 @@ class _Extraction:
         )
         marks = {"some"} if self.goods else set()
         if next(found, None) or len(named) > self.values_max or has_long_lots(kept):
-            self.cut += [each.name for each in GOODS]
+            self.cut += [parameter.name for parameter in GOODS]
             marks = {"some", "cut"}
         tokens = {
-            HAS_GOODS: {("", it) for it in marks},
+            HAS_GOODS: {("", mark) for mark in marks},
             **recall_tokens(self.goods),
             USED_IDENTIFIER: set(sorted(named)[: self.values_max]),
         }
@@ -301,7 +309,7 @@ class _Extraction:
         for goods in self.goods:
             for name, token in goods_tokens(goods):
                 tokens.setdefault(name, set()).add(token)
-        self.tokens |= {name: tuple(sorted(each)) for name, each in tokens.items() if each}
+        self.tokens |= {name: tuple(sorted(codes)) for name, codes in tokens.items() if codes}
 
     def _take(self, parameter: Parameter, resource: dict[str, Value]) -> bool:
         """Collects the values of `parameter`, and returns whether there were any."""
@@ -317,7 +325,7 @@ class _Extraction:
             case "string" | "uri":
                 strings = _strings(values)
                 if parameter.phonetic:
-                    strings = (sound for each in strings for sound in soundex_codes(each))
+                    strings = (sound for text in strings for sound in soundex_codes(text))
                 return self._keep(self.strings, parameter, strings)
             case "reference":
                 named = self._keep(self.identifiers, parameter, _reference_identifiers(values))
@@ -383,7 +391,9 @@ class _Extraction:
 def _pairs(resource_type: str) -> tuple[Pair, ...]:
     """Returns the (code, value) parameter pairs of those composite search parameters that apply to
     a repeated element, such as Observation.component."""
-    pairs = (pair for each in parameters_of(resource_type).values() for pair in each.pairs)
+    pairs = (
+        pair for parameter in parameters_of(resource_type).values() for pair in parameter.pairs
+    )
     return tuple(dict.fromkeys(pair for pair in pairs if pair.within))
 
 
@@ -396,17 +406,17 @@ def _readers(resource_type: str) -> Mapping[str, list[str]]:
         if any(path.presence for path in parameter.paths):
             # An absent element is indexed as false, so add a field that every resource has.
             fields.add("resourceType")
-        for each in fields:
-            readers[each].append(name)
+        for field_name in fields:
+            readers[field_name].append(name)
     return dict(readers)
 
 
 def _grouped(resource_type: str, fields: frozenset[str]) -> Mapping[_Names, _Names]:
     """Groups search parameters by which of `fields` they read. Returns {fields: parameters}."""
     read: defaultdict[str, _Names] = defaultdict(tuple)
-    for each in sorted(fields):
-        for name in _readers(resource_type)[each]:
-            read[name] += (each,)
+    for field_name in sorted(fields):
+        for name in _readers(resource_type)[field_name]:
+            read[name] += (field_name,)
     groups: defaultdict[_Names, _Names] = defaultdict(tuple)
     for name, its_fields in read.items():
         groups[its_fields] += (name,)
@@ -424,16 +434,16 @@ def _at(path: Path, resource: dict[str, Value]) -> Iterable[Value]:
     if path.where is None:
         return found
     key, wanted = path.where
-    return _below([each for each in found if _member(each, key) == wanted], path.then)
+    return _below([node for node in found if _member(node, key) == wanted], path.then)
 
 
 def _below(found: list[Value], names: tuple[str, ...]) -> list[Value]:
     for name in names:
         found = [
             member
-            for each in found
-            if isinstance(each, dict) and name in each
-            for member in _flat(each[name])
+            for node in found
+            if isinstance(node, dict) and name in node
+            for member in _flat(node[name])
         ]
     return found
 
@@ -443,10 +453,10 @@ def _flat(value: Value) -> Iterable[Value]:
 
 
 def _present(parameter: Parameter, resource: dict[str, Value]) -> bool:
-    found = [each for path in parameter.paths for each in _at(path, resource)]
+    found = [node for path in parameter.paths for node in _at(path, resource)]
     if parameter.kind == "reference":
         # A literal reference to another type belongs to a different parameter.
-        return any(isinstance(each, dict) and "reference" not in each for each in found)
+        return any(isinstance(node, dict) and "reference" not in node for node in found)
     return bool(found)
 
 
@@ -464,9 +474,9 @@ def _member(value: Value, name: str) -> Value:
 def _tokens(
     parameter: Parameter, resource: dict[str, Value], values: tuple[Value, ...]
 ) -> Iterator[Token]:
-    present = [each for each in parameter.paths if each.presence]
+    present = [path for path in parameter.paths if path.presence]
     if present:
-        yes = any(_at(each, resource) for each in present) or any(each is True for each in values)
+        yes = any(_at(path, resource) for path in present) or any(value is True for value in values)
         yield "", "true" if yes else "false"
         return
     for value in values:
@@ -486,8 +496,8 @@ def _token(value: Value, value_set: str) -> Iterator[Token]:
         case bool():
             yield "", "true" if value else "false"
         case {"coding": list(codings)}:
-            for each in codings:
-                yield _text(_member(each, "system")), _text(_member(each, "code"))
+            for coding in codings:
+                yield _text(_member(coding, "system")), _text(_member(coding, "code"))
         case {"code": str(code)}:
             yield _text(_member(value, "system")), code
         case {"value": str(text), "system": str(system)}:
@@ -505,7 +515,7 @@ def _typed(identifiers: tuple[Value, ...]) -> Iterator[tuple[_Code, Token]]:
     for identifier in identifiers:
         value = _text(_member(identifier, "value"))
         for system, code in _token(_member(identifier, "type"), ""):
-            if all(0 < len(each) <= CODE_CHARACTERS_MAX for each in (system, code, value)):
+            if all(0 < len(part) <= CODE_CHARACTERS_MAX for part in (system, code, value)):
                 yield (system, fold_code(code)), ("", value.strip())
 
 
@@ -516,9 +526,9 @@ def _texts(values: tuple[Value, ...]) -> Iterator[str]:
         candidates.append(_member(_member(value, "type"), "text"))
         coding = _member(value, "coding")
         if isinstance(coding, list):
-            candidates += [_member(each, "display") for each in coding]
-        for each in candidates:
-            if folded := fold(_text(each)):
+            candidates += [_member(coded, "display") for coded in coding]
+        for candidate in candidates:
+            if folded := fold(_text(candidate)):
                 yield folded
 
 
@@ -542,9 +552,9 @@ def _date(value: Value, zone: tzinfo) -> Iterator[tuple[int, int]]:
             low = start.low if start else OPEN_LOW_MS
             yield low, max(low + 1, end.high if end else OPEN_HIGH_MS)
         events = value.get("event")
-        for each in events if isinstance(events, list) else ():
-            if isinstance(each, str):
-                yield from _date(each, zone)
+        for event in events if isinstance(events, list) else ():
+            if isinstance(event, str):
+                yield from _date(event, zone)
         period = _member(value.get("repeat"), "boundsPeriod")
         if isinstance(period, dict) and "repeat" not in period:
             yield from _date(period, zone)
@@ -556,8 +566,8 @@ def _bound(value: Value, zone: tzinfo) -> DateRange | None:
 
 def _strings(values: tuple[Value, ...]) -> Iterator[str]:
     for value in values:
-        for each in _string(value):
-            if text := each.strip()[:TEXT_CHARACTERS_MAX]:
+        for written in _string(value):
+            if text := written.strip()[:TEXT_CHARACTERS_MAX]:
                 yield text
 
 
@@ -566,8 +576,8 @@ def _string(value: Value) -> Iterator[str]:
         yield value
     elif isinstance(value, dict):
         for name in (*_NAME_PARTS, *_ADDRESS_PARTS[1:]):
-            for each in _flat(value.get(name)):
-                yield _text(each)
+            for part in _flat(value.get(name)):
+                yield _text(part)
 
 
 def _quantities(values: tuple[Value, ...]) -> Iterator[Quantity]:
@@ -584,11 +594,13 @@ def _quantities(values: tuple[Value, ...]) -> Iterator[Quantity]:
                 pass
         unit: Value = value
         if "low" in value or "high" in value:
-            low, high = (_decimal(_member(value.get(each), "value")) for each in ("low", "high"))
+            low, high = (_decimal(_member(value.get(bound), "value")) for bound in ("low", "high"))
             unit = value.get("low") or value.get("high")
         if low or high:
             names = ("system", "code", "unit")
-            system, code, name = [_text(_member(unit, it))[:CODE_CHARACTERS_MAX] for it in names]
+            system, code, name = [
+                _text(_member(unit, field_name))[:CODE_CHARACTERS_MAX] for field_name in names
+            ]
             yield low, high, system, code, name
 
 
@@ -619,7 +631,7 @@ def referenced_records(resource: Value) -> tuple[str, ...]:
         # A record id is unique, so it identifies an attached Binary under any base URL.
         urls = attachment_urls(resource)
         texts += [url[url.rindex("Binary/") :] for url in urls if "Binary/" in url]
-    return tuple(filter(to_record, {each[1]: None for each in map(relative, texts) if each}))
+    return tuple(filter(to_record, {local[1]: None for local in map(relative, texts) if local}))
 
 
 def _used(resource: Value) -> tuple[tuple[str, int], ...]:
@@ -636,7 +648,7 @@ def _used(resource: Value) -> tuple[tuple[str, int], ...]:
 def _targets(resource: Value, limit: int) -> tuple[str, ...]:
     """Returns the first `limit` records that `resource` refers to, and the owners of the rest."""
     records = referenced_records(resource)
-    owners = {owner_of(bytes.fromhex(each)).hex() for each in records[limit:]}
+    owners = {owner_of(bytes.fromhex(record)).hex() for record in records[limit:]}
     # The records of one person and of the members have far fewer owners than this.
     return (*records[:limit], *sorted(owners)[:VALUES_MAX])
 

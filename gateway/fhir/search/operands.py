@@ -139,7 +139,7 @@ def _prefix(text: str) -> tuple[Prefix, str]:
 
 
 def _token(name: str, text: str, normalize: Callable[[str], str]) -> Operand:
-    parts = [unescape(each) for each in split(text, "|")]
+    parts = [unescape(part) for part in split(text, "|")]
     if len(parts) > 2 or not any(parts):
         raise SearchProblem(
             "search.wrong_token", name, "expected code, system|code, |code or system|"
@@ -158,7 +158,7 @@ def _text(name: str, text: str) -> Operand:
 
 
 def _number(name: str, text: str) -> Operand:
-    parts = [unescape(each) for each in split(text, "|")]
+    parts = [unescape(part) for part in split(text, "|")]
     prefix, rest = _prefix(parts[0])
     number = parse_number(rest)
     if number is None or len(parts) not in {1, 3}:

@@ -18,7 +18,7 @@ ID: Final = Parameter("_id", "token")
 LAST_UPDATED: Final = Parameter("_lastUpdated", "date")
 """The `_lastUpdated` search parameter. Like `_id`, it comes from the ledger, not the content."""
 
-COMMON: Final[Mapping[str, Parameter]] = {each.name: each for each in R4.common}
+COMMON: Final[Mapping[str, Parameter]] = {parameter.name: parameter for parameter in R4.common}
 """The search parameters that all resource types have, in addition to `_id` and `_lastUpdated`."""
 GOODS: Final = tuple(Parameter(name, "token") for name in ("gtin", "lot", "serial"))
 """The search parameters for the goods that a resource states. R4 has none for most elements."""
@@ -51,7 +51,10 @@ _ADDED: Final = dict.fromkeys(GOODS_TYPES, GOODS) | {
     "Procedure": (*GOODS, Parameter("device", "reference", _DEVICE_PATHS, ("Device",))),
 }
 _TABLE: Final = {
-    name: {each.name: each for each in (*R4.common, *defined.parameters, *_ADDED.get(name, ()))}
+    name: {
+        parameter.name: parameter
+        for parameter in (*R4.common, *defined.parameters, *_ADDED.get(name, ()))
+    }
     for name, defined in R4.resources.items()
     if defined.parameters
 }
@@ -75,7 +78,7 @@ def reference_types(parameter: Parameter) -> tuple[str, ...]:
     """Returns the searchable types that a reference parameter can point to."""
     if not parameter.targets:
         return TYPES
-    return tuple(each for each in parameter.targets if each in _TABLE)
+    return tuple(target for target in parameter.targets if target in _TABLE)
 
 
 def qualified(parameter: Parameter, system: str | None, code: str) -> Parameter:

@@ -230,7 +230,7 @@ class _Parser:
     ) -> Criterion:
         if parameter is ID:
             names = alternatives(full_name, value)
-            value = ",".join(self._id_of(resource_type, each) for each in names)
+            value = ",".join(self._id_of(resource_type, alias) for alias in names)
         if parameter.identifier and modifier == "of-type":
             return of_type(parameter, full_name, value)
         if not parameter.pairs and (not parameter.phonetic or modifier == "missing"):
@@ -252,9 +252,11 @@ class _Parser:
             types = (modifier,)
         branches: list[tuple[str, Criterion]] = []
         error: SearchProblem | None = None
-        for each in types:
+        for resource_type in types:
             try:
-                branches.append((each, self._criterion(each, rest, value, full_name)))
+                branches.append(
+                    (resource_type, self._criterion(resource_type, rest, value, full_name))
+                )
             except SearchProblem as problem:
                 if problem.issue != "not-supported":
                     raise
@@ -293,7 +295,9 @@ class _Parser:
             raise _unsupported(full_name, "this parameter does not support the modifier")
         checked = cast("Modifier", modifier)
         written = self._operands.read(full_name, parameter, checked, target, value)
-        resolved = (one for each in written for one in self._resolve_aliases(parameter, each))
+        resolved = (
+            meaning for operand in written for meaning in self._resolve_aliases(parameter, operand)
+        )
         return Filter(parameter, checked, tuple(resolved))
 
     def _resolve_aliases(self, parameter: Parameter, operand: Operand) -> list[Operand]:
@@ -303,9 +307,9 @@ class _Parser:
             return [operand]
         any_of = ("Patient",) if parameter.compartment else reference_types(parameter)
         found: list[Operand] = [
-            ReferenceOperand(each, fhir_id)
-            for each in ((operand.type,) if operand.type else any_of)
-            if (fhir_id := self._id_of(each, operand.name)) != operand.name
+            ReferenceOperand(target_type, fhir_id)
+            for target_type in ((operand.type,) if operand.type else any_of)
+            if (fhir_id := self._id_of(target_type, operand.name)) != operand.name
         ]
         return found or [operand]
 
@@ -410,8 +414,8 @@ class _Parser:
 def _digest(resource_type: str, used: Pairs) -> bytes:
     seen = sha256(resource_type.encode())
     for pair in used:
-        for each in pair:
-            raw = each.encode("utf-8", "surrogatepass")
+        for text in pair:
+            raw = text.encode("utf-8", "surrogatepass")
             seen.update(len(raw).to_bytes(4, "big") + raw)
     return seen.digest()[:16]
 
@@ -475,10 +479,10 @@ def composite(
             raise wrong
         for pair in parameter.pairs:
             filters = (
-                Filter(table[each], "", operands.read(name, table[each], "", "", part))
-                for each, part in zip(pair.names, parts, strict=True)
+                Filter(table[component], "", operands.read(name, table[component], "", "", part))
+                for component, part in zip(pair.names, parts, strict=True)
             )
-            coded, valued = sorted(filters, key=lambda each: code_first(each.parameter))
+            coded, valued = sorted(filters, key=lambda criterion: code_first(criterion.parameter))
             [token] = coded.operands
             if not isinstance(token, TokenOperand) or token.code is None:
                 raise wrong
@@ -488,7 +492,8 @@ def composite(
             yield coded, valued
 
     return Composite(
-        parameter, tuple(one for each in alternatives(name, text) for one in read(each))
+        parameter,
+        tuple(operand for alternative in alternatives(name, text) for operand in read(alternative)),
     )
 
 
@@ -497,7 +502,7 @@ def of_type(parameter: Parameter, name: str, text: str) -> Filter | Composite:
     an identifier's type, and the identifier's value (FHIR R4 §3.1.1.4.10)."""
     by_type: dict[Parameter, list[TokenOperand]] = {}
     for alternative in alternatives(name, text):
-        parts = [unescape(each).strip() for each in split(alternative, "|")]
+        parts = [unescape(part).strip() for part in split(alternative, "|")]
         if len(parts) != 3 or not all(parts):
             raise SearchProblem("search.wrong_token", name, "expected system|code|value")
         system, code, value = parts
@@ -506,16 +511,17 @@ def of_type(parameter: Parameter, name: str, text: str) -> Filter | Composite:
     filters = [Filter(derived, "", tuple(values)) for derived, values in by_type.items()]
     if len(filters) == 1:
         return filters[0]
-    return Composite(parameter, tuple((each,) for each in filters))
+    return Composite(parameter, tuple((criterion,) for criterion in filters))
 
 
 def phonetic(parameter: Parameter, name: str, text: str) -> Composite:
     """Parses a phonetic name search into filters on the Soundex code of each word."""
     found = tuple(
         tuple(
-            Filter(parameter, "", (TextOperand(one, one),)) for one in soundex_codes(unescape(each))
+            Filter(parameter, "", (TextOperand(sound, sound),))
+            for sound in soundex_codes(unescape(alternative))
         )
-        for each in alternatives(name, text)
+        for alternative in alternatives(name, text)
     )
     if not all(found):
         raise SearchProblem("search.empty_value", name, "the value has no letters to match")
@@ -528,16 +534,16 @@ def combined(queries: Sequence[Query]) -> Query:
     first, *others = queries
     if not others:
         return first
-    if any(each.used != first.used for each in others):
+    if any(query.used != first.used for query in others):
         raise _not_common("query")
-    for keys in zip(*(each.sort for each in queries), strict=True):
-        _parameter([each.parameter for each in keys])
-    types = tuple(each.type for each in queries)
+    for keys in zip(*(query.sort for query in queries), strict=True):
+        _parameter([key.parameter for key in keys])
+    types = tuple(query.type for query in queries)
     return replace(
         first,
         types=types,
-        criteria=tuple(map(_criterion, zip(*(each.criteria for each in queries), strict=True))),
-        includes=tuple(dict.fromkeys(one for each in queries for one in each.includes)),
+        criteria=tuple(map(_criterion, zip(*(query.criteria for query in queries), strict=True))),
+        includes=tuple(dict.fromkeys(include for query in queries for include in query.includes)),
         used=(("_type", ",".join(types)), *first.used),
     )
 
@@ -548,17 +554,22 @@ def _criterion(criteria: Sequence[Criterion]) -> Criterion:
         raise _not_common(first.parameter.name)
     if isinstance(first, Filter):
         # A client-assigned id resolves to a different ledger id for each type.
-        operands = (one for each in criteria if isinstance(each, Filter) for one in each.operands)
-        others = dict.fromkeys(each for each in operands if each not in first.operands)
+        operands = (
+            operand
+            for criterion in criteria
+            if isinstance(criterion, Filter)
+            for operand in criterion.operands
+        )
+        others = dict.fromkeys(operand for operand in operands if operand not in first.operands)
         first = replace(first, operands=(*first.operands, *others))
-    return replace(first, parameter=_parameter([each.parameter for each in criteria]))
+    return replace(first, parameter=_parameter([criterion.parameter for criterion in criteria]))
 
 
 def _parameter(parameters: Sequence[Parameter]) -> Parameter:
     first = parameters[0]
-    if len({(each.kind, each.compartment) for each in parameters}) > 1:
+    if len({(parameter.kind, parameter.compartment) for parameter in parameters}) > 1:
         raise _not_common(first.name)
-    targets = {each.targets for each in parameters}
+    targets = {parameter.targets for parameter in parameters}
     if len(targets) == 1:
         return first
     return structs.replace(

@@ -25,7 +25,7 @@ def fold(text: str) -> str:
         return " ".join(text.lower().split())
     # Fold case first, because a dotted capital I folds to a letter plus a combining mark.
     parts = unicodedata.normalize("NFKD", text.casefold())
-    bare = "".join(each for each in parts if not unicodedata.combining(each))
+    bare = "".join(character for character in parts if not unicodedata.combining(character))
     return " ".join(bare.casefold().translate(_LETTERS).split())[:TEXT_CHARACTERS_MAX]
 
 
@@ -33,7 +33,7 @@ def name_endings(name: str) -> list[str]:
     """Returns a person's normalized `name` without its first word, without its first two, and so on
     up to seven, so that a search for `berg` finds `van der Berg`."""
     starts = islice(_NAME_WORD.finditer(name), 1, _NAME_WORDS_MAX)
-    return [fold(name[each.start() :]) for each in starts]
+    return [fold(name[word.start() :]) for word in starts]
 
 
 def fold_code(code: str) -> str:

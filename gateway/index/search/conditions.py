@@ -95,7 +95,10 @@ class Conditions:
                 return exists("resource v", f"v.id = {number} AND {digit}")
             case Composite(alternatives=alternatives):
                 return any_of(
-                    all_of(self.condition_for(resource_type, each, number) for each in filters)
+                    all_of(
+                        self.condition_for(resource_type, criterion, number)
+                        for criterion in filters
+                    )
                     for filters in alternatives
                 )
             case Chain():
@@ -135,14 +138,15 @@ class Conditions:
         if wanted.parameter is LAST_UPDATED:
             operands = _operands(wanted, DateOperand)
             self._sql.spend(len(operands))
-            return any_of(_updated(each, number) for each in operands)
+            return any_of(_updated(operand, number) for operand in operands)
         lookup = self._lookup(resource_type, wanted)
         alternatives = lookup.alternatives
         if lookup.params:
             alternatives = [f"{one_of('v.param + 0', lookup.params)} AND {any_of(alternatives)}"]
         self._sql.spend(PARTS_OF_TABLE * len(alternatives))
         fits = any_of(
-            exists(f"{lookup.table} v", f"v.id = {number} AND {each}") for each in alternatives
+            exists(f"{lookup.table} v", f"v.id = {number} AND {alternative}")
+            for alternative in alternatives
         )
         return f"NOT {fits}" if wanted.modifier == "not" else fits
 
@@ -163,8 +167,8 @@ class Conditions:
                     return self._with_base(resource_type, criterion)
                 param = f"{one_of('v.param', lookup.params)} AND " if lookup.params else ""
                 sources = [
-                    self._list(lookup.table, f"{param}({each})", ordered=lookup.ordered)
-                    for each in lookup.alternatives
+                    self._list(lookup.table, f"{param}({alternative})", ordered=lookup.ordered)
+                    for alternative in lookup.alternatives
                 ]
                 chain = by_number(criterion)
                 chained = self._referrers(resource_type, chain) if chain else None
@@ -195,7 +199,7 @@ class Conditions:
         return _union(parts)._replace(ordered=True, parts=parts)
 
     def _referrers(self, resource_type: str, chain: Chain) -> Source | None:
-        targets = [self.source(*each) for each in chain.branches]
+        targets = [self.source(*branch) for branch in chain.branches]
         if None in targets:
             return None
         sql, link = self._sql, self._keys.link(resource_type, chain.parameter.name)
@@ -224,23 +228,23 @@ class Conditions:
         sql.spend(len(wanted.operands) + 1)
         name = wanted.parameter.name
         names = [name, base] if (base := BASES.get((resource_type, name))) else [name]
-        params = [self._keys.parameter(resource_type, each) for each in names]
+        params = [self._keys.parameter(resource_type, name) for name in names]
         texts = _operands(wanted, TextOperand)
         if wanted.parameter is ID:
             return _Lookup("resource", [one_of("v.id", self._with_id(resource_type, wanted))])
         if modifier in {"text", "contains"}:
-            needles = (sql.bind(storable(each.folded)) for each in texts)
-            within = any_of(f"replace(v.value, {each}, '') <> v.value" for each in needles)
+            needles = (sql.bind(storable(text.folded)) for text in texts)
+            within = any_of(f"replace(v.value, {needle}, '') <> v.value" for needle in needles)
             if modifier == "text":
                 return _Lookup("displays", [within], params, listed=False)
             return _Lookup("texts", [within], params)
         if modifier == "below":
-            below = [self._begins(each.written.rstrip("/") + "/") for each in texts]
-            same = f"v.value {sql.among(storable(each.written) for each in texts)}"
+            below = [self._begins(text.written.rstrip("/") + "/") for text in texts]
+            same = f"v.value {sql.among(storable(text.written) for text in texts)}"
             return _Lookup("texts", [same, *below], params)
         if kind == "string" and not modifier:
             marks = ("", LATER_WORD) if is_name(resource_type, name) else ("",)
-            begins = [self._begins(mark + each.folded) for each in texts for mark in marks]
+            begins = [self._begins(mark + text.folded) for text in texts for mark in marks]
             return _Lookup("texts", begins, params)
         if kind == "date":
             return _Lookup("dates", list(map(self._date, _operands(wanted, DateOperand))), params)
@@ -353,7 +357,7 @@ class Conditions:
         for operand in _operands(wanted, ReferenceOperand):
             types = (operand.type,) if operand.type else ("", *(parameter.targets or TYPES))
             self._sql.spend(len(types))
-            keys.update(self._keys.literal(each, operand.name) for each in types)
+            keys.update(self._keys.literal(target_type, operand.name) for target_type in types)
             keys.update(self._patient_keys(parameter, operand))
             targets += [
                 number
@@ -377,10 +381,10 @@ class Conditions:
             return []
         owner = bytes.fromhex(name)[:OWNER_BYTES]
         if parameter.compartment:
-            return [self._keys.compartment(each) for each in visible.ids_of(owner)]
+            return [self._keys.compartment(patient) for patient in visible.ids_of(owner)]
         is_patient = operand.type or OWNER_HEX.match(name)
         aliases = visible.ids_of(owner) if is_patient else ()
-        return [self._keys.literal("Patient", each.hex()) for each in aliases]
+        return [self._keys.literal("Patient", alias.hex()) for alias in aliases]
 
 
 def leads_to(parameter: Parameter, resource_type: str) -> bool:
@@ -389,7 +393,7 @@ def leads_to(parameter: Parameter, resource_type: str) -> bool:
 
 
 def _operands[T](wanted: Filter, kind: type[T]) -> list[T]:
-    return [each for each in wanted.operands if isinstance(each, kind)]
+    return [operand for operand in wanted.operands if isinstance(operand, kind)]
 
 
 def _union(sources: Iterable[Source]) -> Source:

@@ -58,8 +58,8 @@ class Matches:
         """The best SQL for reading all matches. Exactly one of these plans finds each match."""
         self._walked: list[_Plan] = []
         """The best SQL for reading the first few matches by row id."""
-        for each in dict.fromkeys(query.types or (query.type,)):
-            self._choose(each)
+        for resource_type in dict.fromkeys(query.types or (query.type,)):
+            self._choose(resource_type)
 
     def _choose(self, resource_type: str) -> None:
         long: list[tuple[Criterion | None, Source]] = []
@@ -78,20 +78,20 @@ class Matches:
                 long.append((criterion, source))
         long.append((None, self._conditions.of_type(resource_type)))
         whole = shortest or long[0]
-        walked = shortest or next(each for each in long if each[1].ordered)
+        walked = shortest or next(candidate for candidate in long if candidate[1].ordered)
         plans = self._plans(resource_type, *whole)
         self._whole += plans
         self._walked += plans if walked is whole else self._plans(resource_type, *walked)
 
     def _plans(self, resource_type: str, listed: Criterion | None, source: Source) -> list[_Plan]:
-        return [self._plan(resource_type, listed, each) for each in source.parts or (source,)]
+        return [self._plan(resource_type, listed, part) for part in source.parts or (source,)]
 
     def _plan(self, resource_type: str, listed: Criterion | None, source: Source) -> _Plan:
         number = "m.id" if source.ordered else "(m.id + 0)"
         conditions = [
-            self._conditions.condition_for(resource_type, each, number)
-            for each in self._criteria
-            if each is not listed
+            self._conditions.condition_for(resource_type, criterion, number)
+            for criterion in self._criteria
+            if criterion is not listed
         ]
         if self._position is not None:
             moved = exists("resource v", "v.id = m.id AND v.moved = 1")
@@ -104,7 +104,7 @@ class Matches:
     @property
     def select(self) -> str:
         """The SQL statement that selects the row id of every search match."""
-        return " UNION ALL ".join(each.select for each in self._whole)
+        return " UNION ALL ".join(plan.select for plan in self._whole)
 
     @property
     def references(self) -> set[int]:
@@ -119,7 +119,7 @@ class Matches:
         """Returns the row ids of the next `count` matches after the previous page. Raises
         `SearchProblem` if there are too many to sort."""
         after = None if self._position is None else id_at(self._sql, self._position)
-        if all(each.parameter is LAST_UPDATED for each in self._sort):
+        if all(sort_key.parameter is LAST_UPDATED for sort_key in self._sort):
             return self._walk(count, after, descending=not self._sort or self._sort[0].descending)
         if all(map(_is_in_tables, self._sort)):
             return self._sorted_in_sql(count, after)
@@ -140,7 +140,7 @@ class Matches:
         for _, select, number in self._walked:
             rest = "" if after is None else f" AND {number} {beyond} {after}"
             rows = self._sql.all(f"{select}{rest} ORDER BY 1 {direction} LIMIT {count}")
-            found += [each for (each,) in rows]
+            found += [number for (number,) in rows]
         return sorted(found, reverse=descending)[:count]
 
     def _sorted_in_sql(self, count: int, after: int | None) -> list[int]:
@@ -149,14 +149,14 @@ class Matches:
             rest, offset = self._beyond(after, last[0][1:]), 0
         self.lost_place = offset > 0
         order = "".join(
-            f"k{place} {'DESC' if each.descending else 'ASC'} NULLS LAST, "
-            for place, each in enumerate(self._sort)
+            f"k{place} {'DESC' if sort_key.descending else 'ASC'} NULLS LAST, "
+            for place, sort_key in enumerate(self._sort)
         )
         found = self._sql.all(
             f"SELECT id FROM ({self._with_keys()}) keyed WHERE {rest}"
             f" ORDER BY {order} id DESC LIMIT {count} OFFSET {offset}"
         )
-        return [each for (each,) in found]
+        return [number for (number,) in found]
 
     def _with_keys(self, only: int | None = None) -> str:
         """Returns SQL that selects each match's row id and sort keys. If `only` is given, it
@@ -164,8 +164,8 @@ class Matches:
         selects = []
         for resource_type, select, number in self._whole:
             keys = ", ".join(
-                f"{self._key(resource_type, each)} AS k{place}"
-                for place, each in enumerate(self._sort)
+                f"{self._key(resource_type, sort_key)} AS k{place}"
+                for place, sort_key in enumerate(self._sort)
             )
             chosen = "" if only is None else f" AND {number} = {only}"
             selects.append(f"SELECT found.id, {keys} FROM ({select}{chosen}) found")
@@ -220,8 +220,10 @@ class Matches:
                     choose = max if key.descending else min
                     keys[number][place] = choose(_values(entry, key), default=None)
         for place, key in reversed(list(enumerate(self._sort))):
-            present = {each: keys[each][place] for each in ordered if keys[each][place] is not None}
-            without = [each for each in ordered if each not in present]
+            present = {
+                number: keys[number][place] for number in ordered if keys[number][place] is not None
+            }
+            without = [number for number in ordered if number not in present]
             ordered = sorted(present, key=present.__getitem__, reverse=key.descending) + without
         return ordered
 
@@ -244,11 +246,11 @@ def id_at(sql: Statements, position: Position) -> int:
 
 def _flat(criteria: Iterable[Criterion]) -> Iterator[Criterion]:
     """Yields a search's criteria, splitting each composite with one value into simple filters."""
-    for each in criteria:
-        if isinstance(each, Composite) and len(each.alternatives) == 1:
-            yield from each.alternatives[0]
+    for criterion in criteria:
+        if isinstance(criterion, Composite) and len(criterion.alternatives) == 1:
+            yield from criterion.alternatives[0]
         else:
-            yield each
+            yield criterion
 
 
 def _rank(criterion: Criterion) -> int:
@@ -270,8 +272,10 @@ def _values(entry: Entry, key: SortKey) -> list[Any]:
         case "token":
             return [code for _, code in entry.tokens.get(name, ())]
         case "uri":
-            return [fold(each) for each in entry.strings.get(name, ())]
+            return [fold(text) for text in entry.strings.get(name, ())]
         case "reference":
-            return [reference_key(each) for each in entry.references.get(name, ())]
+            return [reference_key(reference) for reference in entry.references.get(name, ())]
         case _:
-            return [Decimal(each[end] or each[1 - end]) for each in entry.quantities.get(name, ())]
+            return [
+                Decimal(bounds[end] or bounds[1 - end]) for bounds in entry.quantities.get(name, ())
+            ]

@@ -23,9 +23,9 @@ def _extends(wider: Parameter, base: Parameter) -> bool:
 def _families() -> Iterator[tuple[str, list[str]]]:
     for resource_type in TYPES:
         by_paths: defaultdict[tuple[Path, ...], list[str]] = defaultdict(list)
-        for each in parameters_of(resource_type).values():
-            if each.kind == "reference":
-                by_paths[each.paths].append(each.name)
+        for parameter in parameters_of(resource_type).values():
+            if parameter.kind == "reference":
+                by_paths[parameter.paths].append(parameter.name)
         yield from ((resource_type, names) for names in by_paths.values() if len(names) > 1)
 
 
@@ -55,6 +55,6 @@ def without_repeats[T](
     for name in values:
         if (resource_type, name) in BASES:
             repeated = set(values.get(BASES[resource_type, name], ()))
-            if rest := tuple(each for each in kept.pop(name) if each not in repeated):
+            if rest := tuple(value for value in kept.pop(name) if value not in repeated):
                 kept[name] = rest
     return kept

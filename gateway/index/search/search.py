@@ -117,18 +117,20 @@ class Search:
         is_whole = position is None and following is None
         total = counted if is_whole else _total(sql, matches, query, counted)
         included, truncated = _included(self._statements(), page, query.includes, query.revincludes)
-        records = tuple(each.record for each in page)
+        records = tuple(match.record for match in page)
         return SearchResult(records, total, included, truncated, following, changed, is_cut)
 
     def _needs_cut_values(self, query: Query) -> bool:
         """Returns whether a visible resource has unindexed values that `query` may depend on."""
         sql = self._statements()
         # A resource that is reached through a reference counts even if it is not a match.
-        linked = {key for kind, it in _links(query.criteria) for key in _cut_keys(sql, kind, it)}
+        linked = {
+            key for kind, link in _links(query.criteria) for key in _cut_keys(sql, kind, link)
+        }
         direct: set[int] = set()
         for include in (*query.includes, *query.revincludes):
             is_linked = include.iterate or include in query.revincludes
-            keys = (sql.keys.cut(kind, each.name) for kind, each in _followed(include))
+            keys = (sql.keys.cut(kind, parameter.name) for kind, parameter in _followed(include))
             (linked if is_linked else direct).update(keys)
 
         def is_any_cut(keys: set[int], condition: str = "1 = 1") -> bool:
@@ -136,16 +138,16 @@ class Search:
             return bool(keys and sql.all(f"SELECT 1 FROM terms c WHERE {wanted} LIMIT 1"))
 
         for kind in query.types or (query.type,):
-            needed = [(each, _cut_keys(sql, kind, each)) for each in query.criteria]
-            linked.update(*(keys for each, keys in needed if isinstance(each, Has)))
+            needed = [(criterion, _cut_keys(sql, kind, criterion)) for criterion in query.criteria]
+            linked.update(*(keys for criterion, keys in needed if isinstance(criterion, Has)))
             own = direct.union(*(keys for _, keys in needed))
             # Such resources are rare, so look for one before building the conditions.
             if is_any_cut(own):
                 conditions = Conditions(sql)
                 may_match = all_of(
                     exists("terms o", f"{one_of('o.key', keys)} AND o.id = c.id")
-                    + f" OR {conditions.condition_for(kind, each, 'c.id')}"
-                    for each, keys in needed
+                    + f" OR {conditions.condition_for(kind, criterion, 'c.id')}"
+                    for criterion, keys in needed
                 )
                 if is_any_cut(own, may_match):
                     return True
@@ -160,12 +162,17 @@ class Search:
         """Returns whether a match may have appeared or changed since the page at `position`. Later
         pages would miss it, because they ignore versions written after the first page."""
         existed = f"r.version > 1 OR r.moved = 1 OR r.id + 0 < {first_id(position.bound_ms + 1)}"
-        wanted = [(each, query.criteria, existed) for each in query.types or (query.type,)]
+        wanted = [
+            (resource_type, query.criteria, existed)
+            for resource_type in query.types or (query.type,)
+        ]
         # A change in a resource that a chain passes through can make older resources match.
-        wanted += [(kind, (each,), "1 = 1") for kind, each in _links(query.criteria)]
+        wanted += [(kind, (link,), "1 = 1") for kind, link in _links(query.criteria)]
         for kind, criteria, relevant in wanted:
             conditions = Conditions(sql := self._statements())
-            fits = all_of(conditions.condition_for(kind, each, "r.id") for each in criteria)
+            fits = all_of(
+                conditions.condition_for(kind, criterion, "r.id") for criterion in criteria
+            )
             if _any_stamped(sql, position, [kind], f"r.has IS NOT NULL AND ({relevant})", fits):
                 return True
         return False
@@ -194,8 +201,8 @@ class Search:
         sql = self._statements()
         conditions, ranges = Conditions(sql), map(records_of, wanted.owners)
         excluded = any_of(
-            f"r.type = {sql.bind(kind)} AND {conditions.condition_for(kind, each, 'r.id')}"
-            for kind, each in wanted.without.items()
+            f"r.type = {sql.bind(kind)} AND {conditions.condition_for(kind, criterion, 'r.id')}"
+            for kind, criterion in wanted.without.items()
         )
         ranks = " ".join(f"WHEN '{kind}' THEN {2 * at}" for at, kind in enumerate(_FIRST_TYPES))
         reported = f"type = 'Patient' AND author = substr(record, 1, {OWNER_BYTES})"
@@ -223,7 +230,7 @@ class Search:
             f"SELECT id, record, place {listed} AND {rest}"
             f" ORDER BY place, id DESC LIMIT {count + 1}"
         )
-        checksum += sum(_time(each[0]) & _SUMMED_BITS for each in found[:count])
+        checksum += sum(_time(row[0]) & _SUMMED_BITS for row in found[:count])
         number, last, rank = found[:count][-1] if found else (0, b"", 0)
         following = Position(0, rank, last, _time(number), checksum) if len(found) > count else None
         records = tuple(record for _, record, _ in found[:count])
@@ -253,20 +260,20 @@ class Search:
             fits = f"r.has IS NOT NULL AND r.id + 0 {passed} OR {past}"
             changed = _any_stamped(sql, position, types, is_visible, fits)
         found: list[tuple[int, Version]] = []
-        for each in dict.fromkeys(types):
+        for resource_type in dict.fromkeys(types):
             current = (
                 "SELECT v.id, r.record, r.version, 0 AS deleted FROM terms v"
                 + sql.join("resource", "r", "r.id = v.id")
-                + f" WHERE v.key = {sql.keys.type(each)} AND {sql.permits('v')}"
+                + f" WHERE v.key = {sql.keys.type(resource_type)} AND {sql.permits('v')}"
             )
             earlier = (
                 "SELECT v.id, v.record, v.version, v.deleted FROM history v"
                 + sql.join("resource", "r", "r.record = v.record")
-                + f" WHERE v.type = {sql.bind(each)} AND {sql.permits('r')} AND {is_visible}"
+                + f" WHERE v.type = {sql.bind(resource_type)} AND {sql.permits('r')} AND {is_visible}"
             )
             for select in (current, earlier):
                 versions = f"({select} AND {within}) versions WHERE ({rest})"
-                found += _newest(sql, versions, each, count + 1)
+                found += _newest(sql, versions, resource_type, count + 1)
         found.sort(reverse=True)
         following = None
         if len(found) > count:
@@ -286,7 +293,7 @@ def find_among(
     with closing(in_memory()) as database:
         index = Index(database, b"", _unkeyed)
         with database.writing() as rows:
-            index.add(rows, listings, {each.group: 0 for each in listings})
+            index.add(rows, listings, {listing.group: 0 for listing in listings})
         with database.reading(SEARCH_S_MAX) as rows:
             return Search(index, rows, EVERYTHING, tip_ms).find(query, position)
 
@@ -308,15 +315,15 @@ def _counted(sql: Statements, matches: Matches) -> tuple[int, int]:
     limited = f"({matches.select} LIMIT {TOTAL_MAX + 1}) counted"
     ((count, checksum),) = sql.all(f"SELECT count(*), {_CHECKSUM} FROM {limited}")
     if count > TOTAL_MAX:
-        checksum = 1 + sum(each & _SUMMED_BITS for each in matches.references)
+        checksum = 1 + sum(reference & _SUMMED_BITS for reference in matches.references)
     return count, int(checksum)
 
 
 def _links(criteria: Iterable[Criterion]) -> Iterator[tuple[str, Criterion]]:
     """Yields (resource type, criterion) for each step of the chained and `_has` searches in
     `criteria`."""
-    for each in criteria:
-        link = by_number(each) if isinstance(each, Filter) else each
+    for criterion in criteria:
+        link = by_number(criterion) if isinstance(criterion, Filter) else criterion
         if isinstance(link, Chain | Has):
             branches = link.branches if isinstance(link, Chain) else ((link.type, link.criterion),)
             yield from branches
@@ -327,8 +334,8 @@ def _cut_keys(sql: Statements, resource_type: str, criterion: Criterion) -> set[
     """Returns the index hashes of the resources with unindexed values that `criterion` reads."""
     return {
         sql.keys.cut(kind, name.partition("$")[0])  # Undoes `qualified`, as in `:of-type`.
-        for kind, each in parameters(criterion, resource_type)
-        for name in (each.name, *(part for pair in each.pairs for part in pair.names))
+        for kind, parameter in parameters(criterion, resource_type)
+        for name in (parameter.name, *(part for pair in parameter.pairs for part in pair.names))
     }
 
 
@@ -367,7 +374,7 @@ def _resources(sql: Statements, numbers: Sequence[int]) -> list[_Resource]:
         return []
     found = sql.all(f"SELECT id, record, type FROM resource WHERE {one_of('id', numbers)}")
     by_id = {row[0]: _Resource(*row) for row in found}
-    return [by_id[each] for each in numbers]
+    return [by_id[number] for number in numbers]
 
 
 def _newest(
@@ -401,15 +408,15 @@ def _included(
         for statement, wanted in ((_targets, includes), (_referrers, revincludes))
         for include in wanted
     ]
-    seen, found = {each.id for each in page}, list[bytes]()
+    seen, found = {resource.id for resource in page}, list[bytes]()
     limit = len(page) + INCLUDED_MAX + 1
     for _ in range(1 + ITERATIONS_MAX):
         fresh = _round(sql, page, [statement for _, statement in steps], seen, limit)
         page = _resources(sql, fresh)
-        found += [each.record for each in page]
+        found += [resource.record for resource in page]
         if len(found) > INCLUDED_MAX:
             return tuple(found[:INCLUDED_MAX]), True
-        steps = [each for each in steps if each[0].iterate]
+        steps = [step for step in steps if step[0].iterate]
     return tuple(found), bool(_round(sql, page, [statement for _, statement in steps], seen, limit))
 
 
@@ -425,7 +432,7 @@ def _round(
     ones."""
     fresh = []
     for resource in resources:
-        for select in filter(None, (each(resource.type) for each in statements)):
+        for select in filter(None, (statement(resource.type) for statement in statements)):
             for number, _ in sql.all(f"{select} LIMIT {limit}", resource.id):
                 if number not in seen:
                     seen.add(number)
@@ -465,24 +472,26 @@ def _parameters(sql: Statements, include: Include, target: str) -> dict[Link, tu
     """Returns the target types of each reference search parameter that `include` follows to the
     resource type `target` (`""` for any)."""
     return {
-        sql.keys.link(source, each.name): (target,) if target else each.targets
-        for source, each in _followed(include)
-        if not target or leads_to(each, target)
+        sql.keys.link(source, parameter.name): (target,) if target else parameter.targets
+        for source, parameter in _followed(include)
+        if not target or leads_to(parameter, target)
     }
 
 
 def _followed(include: Include) -> Iterator[tuple[str, Parameter]]:
     """Yields (resource type, parameter) for each reference parameter that `include` follows."""
     for source in (include.source,) if include.source else sorted(TYPES):
-        for each in [include.parameter] if include.parameter else parameters_of(source).values():
-            if each.kind == "reference":
-                yield source, each
+        for parameter in (
+            [include.parameter] if include.parameter else parameters_of(source).values()
+        ):
+            if parameter.kind == "reference":
+                yield source, parameter
 
 
 def _ranked(number: str, tables: str, leads: Sequence[str], condition: str) -> str:
     """Returns SQL that selects (row id `number`, rank) where `condition` and any of `leads` are
     true. The rank is the position of the first such lead. Within a rank, the newest come first."""
-    ranks = " ".join(f"WHEN {each} THEN {rank}" for rank, each in enumerate(leads))
+    ranks = " ".join(f"WHEN {lead} THEN {rank}" for rank, lead in enumerate(leads))
     return (
         f"SELECT {number}, min(CASE {ranks} END) FROM {tables}"
         f" WHERE {any_of(leads)} AND {condition} GROUP BY 1 ORDER BY 2, 1 DESC"

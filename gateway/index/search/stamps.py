@@ -17,7 +17,7 @@ def latest_stamp(rows: Rows) -> int:
     """Returns the stamp of the latest change to the index. Clients must not see it, because it
     would reveal activity in records that they may not read."""
     tables = ("resource", "stamped_group")
-    return max(rows.value(f"SELECT max(stamp) FROM {each}") or 0 for each in tables)
+    return max(rows.value(f"SELECT max(stamp) FROM {table}") or 0 for table in tables)
 
 
 def next_stamp(rows: Rows) -> int:

@@ -55,7 +55,7 @@ class Statements:
 
     def all(self, statement: str, *last: int) -> list[tuple[Any, ...]]:
         """Runs the SQL `statement` and returns its rows. Further arguments fill its `?` marks."""
-        values = [self._values[int(each)] for each in _BOUND.findall(statement)]
+        values = [self._values[int(position)] for position in _BOUND.findall(statement)]
         return self._rows.all(_BOUND.sub("?", statement), [*values, *last])
 
     def count(self, statement: str, limit: int | None = None) -> int:

@@ -307,12 +307,14 @@ class RowBuilder:
             "refers": self._refers(entry.type, tuple(entry.references.items()), origin),
             "names": {(key, entry.type, 0) for key in _names(keys, record, fhir_id, entry, origin)},
             "texts": {
-                row for each in entry.strings.items() for row in self._texts(entry.type, *each)
+                row
+                for named_texts in entry.strings.items()
+                for row in self._texts(entry.type, *named_texts)
             },
             "dates": {
-                (keys.parameter(entry.type, name), *each)
+                (keys.parameter(entry.type, name), *span)
                 for name, dates in entry.dates.items()
-                for each in dates
+                for span in dates
             },
             # Folded text has no line breaks, so a match cannot span two texts.
             "displays": {
@@ -335,9 +337,9 @@ class RowBuilder:
                 repeated = entry.tokens.get(BASES[entry.type, name], ())
                 terms -= self._codes(entry.type, name, repeated)
         for name, strings in entry.strings.items():
-            terms |= {(keys.value(entry.type, name, each), 0) for each in strings}
+            terms |= {(keys.value(entry.type, name, text), 0) for text in strings}
         terms |= {(keys.cut(entry.type, name), 0) for name in entry.cut}
-        return terms | {(keys.target(each), 0) for each in entry.targets}
+        return terms | {(keys.target(target), 0) for target in entry.targets}
 
 
 def _codes(
@@ -363,15 +365,15 @@ def _texts(
     is_uri = parameter is not None and parameter.kind == "uri"
     texts = list(strings if is_uri else map(fold, strings))
     if is_name(resource_type, name):
-        texts += [LATER_WORD + ending for each in strings for ending in name_endings(each)]
-    return {(param, storable(each)) for each in texts}
+        texts += [LATER_WORD + ending for text in strings for ending in name_endings(text)]
+    return {(param, storable(text)) for text in texts}
 
 
 def _numbers(keys: Keys, entry: Entry) -> Iterator[Values]:
     for name, quantities in without_repeats(entry.type, entry.quantities).items():
         param = keys.parameter(entry.type, name)
         for place, (low, high, *words) in enumerate(quantities):
-            bounds = {each: sortable(Decimal(each)) for each in {low, high} - {""}}
+            bounds = {bound: sortable(Decimal(bound)) for bound in {low, high} - {""}}
             yield (
                 param,
                 place,
@@ -409,8 +411,8 @@ def _refers(
     bits: defaultdict[tuple[int, int], int] = defaultdict(int)
     for name, values in references:
         param, bit = keys.link(resource_type, name)
-        for each in values:
-            for key in _meanings(keys, each, origin, is_subject=name in subjects):
+        for reference in values:
+            for key in _meanings(keys, reference, origin, is_subject=name in subjects):
                 bits[param, key] |= bit
     if not origin.public:
         for name in subjects:
@@ -450,4 +452,6 @@ def _is_assigned(name: str, origin: Origin) -> bool:
 
 @lru_cache(maxsize=256)
 def _compartment_parameters(resource_type: str) -> tuple[str, ...]:
-    return tuple(name for name, each in parameters_of(resource_type).items() if each.compartment)
+    return tuple(
+        name for name, parameter in parameters_of(resource_type).items() if parameter.compartment
+    )

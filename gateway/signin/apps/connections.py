@@ -137,7 +137,7 @@ class Connections:
 
     def has_origin(self, origin: str) -> bool:
         """Returns whether an app in `apps.toml` runs at the web origin `origin`."""
-        return any(each.has_origin(origin) for each in self.apps.current().values())
+        return any(app.has_origin(origin) for app in self.apps.current().values())
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
         """Handles an erasure by deleting the app connections of the IDs that are closed now that
@@ -197,7 +197,9 @@ class Connections:
             may_read = person == patient or (
                 appointment is not None
                 and is_active(appointment, at_ms)
-                and all(covers(appointment, it, entry.categories) for it in ("consent", "read"))
+                and all(
+                    covers(appointment, power, entry.categories) for power in ("consent", "read")
+                )
             )
             return (
                 may_read

@@ -25,7 +25,7 @@ class App(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def has_origin(self, origin: str) -> bool:
         """Returns whether a redirect URI of this app has the web `origin` (scheme, host, port)."""
         matches = map(_REDIRECT.fullmatch, self.redirect_uris)
-        return any(each and each["origin"] == origin for each in matches)
+        return any(match and match["origin"] == origin for match in matches)
 
 
 def read_apps(raw: bytes) -> dict[bytes, App]:

@@ -47,7 +47,7 @@ class LapsedLeases:
             _LOG.warning("the leases cannot be read yet: %s", error.code)
             return
         # A renewal has a later end, so it counts as a new lease.
-        self._seen_s = {each: self._seen_s.get(each, now_s) for each in leases}
+        self._seen_s = {lease: self._seen_s.get(lease, now_s) for lease in leases}
         for lease, seen_s in self._seen_s.items():
             if (now_s - seen_s) * 1_000 >= LEASE_MS and chain.can_commit():
                 try:

@@ -239,7 +239,7 @@ class Provider:
         settings, subject = self._settings, self._subject(claims)
         endpoint = (await self._discover()).userinfo_endpoint
         wanted = (settings.roles_claim, settings.name_claim)
-        if endpoint is not None and any(_claim(claims, each) is None for each in wanted):
+        if endpoint is not None and any(_claim(claims, claim) is None for claim in wanted):
             more = await _fetch(
                 settings.proxy,
                 dict[str, Any],
@@ -253,12 +253,12 @@ class Provider:
         for setting, claim in zip(("roles_claim", "name_claim"), wanted, strict=True):
             if _claim(claims, claim) is None:
                 _warn_of_missing(claims, claim, setting)
-        roles, name = (_claim(claims, each) for each in wanted)
+        roles, name = (_claim(claims, claim) for claim in wanted)
         assigned = roles if isinstance(roles, list) else [roles]
         kinds = tuple(
             kind
             for kind, values in settings.roles.items()
-            if any(each in assigned for each in values)
+            if any(value in assigned for value in values)
         )
         name = name if isinstance(name, str) else None
         return Person(subject, claims["sub"], name, kinds, refresh_token)
@@ -330,7 +330,7 @@ class Provider:
             if found.issuer != self._settings.issuer:
                 raise ProviderError("the provider's issuer does not match oidc.issuer")
             if not all(
-                each is None or is_private_url(each) for each in msgspec.structs.astuple(found)
+                url is None or is_private_url(url) for url in msgspec.structs.astuple(found)
             ):
                 raise ProviderError("a provider endpoint does not start with https://")
             self._metadata, self._key_set, self._fetched_s = found, None, self._clock()

@@ -194,7 +194,7 @@ class StaffSessions:
             # Store the name first, because it is sent to the patient on the user's first read.
             await self._chain.in_thread(lambda: self._names.keep(principal, name))
         roles = await chain.in_thread(lambda: self._principals(session.person.subject))
-        others = tuple(each for each in roles if each != principal)
+        others = tuple(role for role in roles if role != principal)
         before = session.lease
         session.lease = KeyLease(principal, kind, session.signing_key, until_ms, others)
         try:
@@ -240,10 +240,13 @@ class StaffSessions:
     def _terms(self, subject: str) -> tuple[int, ...]:
         """Returns the term of the user's principal for each role. Raises `Blocked` if one of them
         is blocked, because the user could otherwise continue in another role."""
-        entries = [queries.principal(self._chain.state, each) for each in self._principals(subject)]
-        if any(each and each.blocked for each in entries):
+        entries = [
+            queries.principal(self._chain.state, principal)
+            for principal in self._principals(subject)
+        ]
+        if any(entry and entry.blocked for entry in entries):
             raise Blocked
-        return tuple(each.term if each else 0 for each in entries)
+        return tuple(entry.term if entry else 0 for entry in entries)
 
     def _principals(self, subject: str) -> list[bytes]:
         return [self._principal(subject, kind) for kind in get_args(LeasedKind)]
