@@ -90,7 +90,7 @@ class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     database_problem: str | None = None
 
     def __post_init__(self) -> None:
-        if any(each.is_absolute() or ".." in each.parts for each in map(PurePath, self.files)):
+        if any(path.is_absolute() or ".." in path.parts for path in map(PurePath, self.files)):
             raise BackupUnreadable(
                 "the backup has a file path that leads outside the node's directory",
                 why="medlock backup create did not write it",
@@ -107,7 +107,7 @@ def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
     another version. A database that merely fails is left out, because the keys matter more."""
     root, files = directory.path, key_files(directory)
     paths = [*(root / name for name in _PUBLIC_FILES), *directory.clients_path.glob("*")]
-    paths += [each for each in configured_files(directory, config) if is_inside(each, directory)]
+    paths += [path for path in configured_files(directory, config) if is_inside(path, directory)]
     # The configuration is last, so that an interrupted restore leaves no node that could start.
     for path in filter(Path.is_file, (*paths, directory.config_path)):
         files[os.path.relpath(path, root)] = path.read_bytes()
@@ -118,7 +118,7 @@ def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
         with gateway_database(directory, config) as database:
             maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}
             with database.reading():
-                entries = {namespace: each.items() for namespace, each in maps.items()}
+                entries = {namespace: stored_map.items() for namespace, stored_map in maps.items()}
             jobs = {job.hex(): ms for job, ms in JobStore(database).running_since().items()}
     except FileUnusable as error:
         if error.code not in PROBLEMS or error.code in _OTHER_VERSION:
@@ -132,8 +132,8 @@ def configured_files(directory: Directory, config: NodeConfig) -> list[Path]:
     folders = {"gateway_patient_wallets"}
     values = [getattr(config, name) for name in SETTINGS if name not in folders]
     senders = config.hl7v2_senders.values()
-    values += [directory.path / each.certificate for each in senders if each.certificate]
-    return [each for each in values if isinstance(each, Path)]
+    values += [directory.path / sender.certificate for sender in senders if sender.certificate]
+    return [value for value in values if isinstance(value, Path)]
 
 
 def is_inside(path: Path, directory: Directory) -> bool:
@@ -203,8 +203,8 @@ def restore_files(directory: Directory, backup: Backup) -> NodeConfig:
         config = directory.load_config({}, os.environ).config
         _restore_passphrase(directory, config, backup.passphrase)
     except BaseException:
-        for each in directory.contents():
-            shutil.rmtree(each) if each.is_dir() else each.unlink()
+        for path in directory.contents():
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
         raise
     return config
 

@@ -107,7 +107,7 @@ class GatewayPlugin:
         gateway, senders = self.service, config.hl7v2_senders.values()
         if gateway is None or config.hl7v2_listen is None:
             return
-        tls = tls_files(config) if any(each.certificate for each in senders) else None
+        tls = tls_files(config) if any(sender.certificate for sender in senders) else None
         self._mllp = MllpServer(
             credentials=Credentials(senders, directory.path, tls),
             socket=open_port(*split_address(config.hl7v2_listen)),

@@ -144,7 +144,7 @@ class Chain:
 
     def event_contents(self, events: Iterable[EventEntry]) -> Contents:
         """Returns a reader for the documents of `events`, which every node downloads by itself."""
-        return Contents(self._backend, [each.content.ciphertext for each in events])
+        return Contents(self._backend, [event.content.ciphertext for event in events])
 
     def sealed_key(self, digest: bytes) -> bytes:
         """Returns an attachment with sealed keys, which every node downloads by itself. Raises the
@@ -192,7 +192,7 @@ class Chain:
 
     def _registered_key(self) -> EncryptionKey | None:
         entry = queries.organization(self.state, self.member)
-        held = (each.public for each in self.wallet.organization_keys)
+        held = (key.public for key in self.wallet.organization_keys)
         return entry.encryption_key if entry and entry.encryption_key in held else None
 
     def builder(self, seed: bytes | None = None) -> TransactionBuilder:

@@ -52,7 +52,7 @@ def name_of(record: bytes, entry: RecordEntry) -> CategoryName:
 
 def ciphertexts(entries: Iterable[RecordEntry]) -> list[bytes]:
     """Returns the hashes of the attachments that hold these record versions."""
-    return [each.content.ciphertext for each in entries if each.content is not None]
+    return [entry.content.ciphertext for entry in entries if entry.content is not None]
 
 
 class Contents:

@@ -133,7 +133,7 @@ class Failures:
                 for sender, place, waiting in self._all()
                 if place.consumer == consumer
             ),
-            key=lambda each: each[0],
+            key=lambda pair: pair[0],
             default=None,
         )
 

@@ -50,7 +50,7 @@ class FollowedBlock(NamedTuple):
 
 
 def _reduced(block: FreshBlock | FollowedBlock, kinds: frozenset[type[Action]]) -> FollowedBlock:
-    actions = [each for each in block.actions if type(each.action) in kinds]
+    actions = [followed for followed in block.actions if type(followed.action) in kinds]
     return FollowedBlock(block.height, block.timestamp_ms, tuple(actions))
 
 
@@ -149,9 +149,9 @@ class BlockReader:
                 continue
             body = BODY.decode(SIGNED.decode(raw).body)
             followed += [
-                FollowedAction(number, position, body.sender, decode_action(each, "actions"))
-                for position, each in enumerate(body.actions)
-                if kind_of(each) in self._kinds
+                FollowedAction(number, position, body.sender, decode_action(encoded, "actions"))
+                for position, encoded in enumerate(body.actions)
+                if kind_of(encoded) in self._kinds
             ]
         return FollowedBlock(height, header.timestamp_ms, tuple(followed))
 
@@ -182,8 +182,8 @@ class Follower:
         self._awaited = 0
         self._cursors = cursors
         self._failures = failures
-        self._states = [_ConsumerState(each) for each in consumers]
-        kinds = frozenset[type[Action]]().union(*(each.kinds for each in consumers))
+        self._states = [_ConsumerState(consumer) for consumer in consumers]
+        kinds = frozenset[type[Action]]().union(*(consumer.kinds for consumer in consumers))
         self._blocks = BlockReader(chain, kinds)
 
     def expedite(self, height: int) -> None:
@@ -210,8 +210,8 @@ class Follower:
                     tasks.create_task(self._serve(state), name=f"consumer {state.consumer.name}")
                 # A consumer that rebuilds its tables must not keep new blocks from the others.
                 recent = max(1, max(stored, default=0) - CHECKPOINT_BLOCKS)
-                current = [each for each in self._states if each.offered >= recent]
-                behind = [each for each in self._states if each.offered < recent]
+                current = [state for state in self._states if state.offered >= recent]
+                behind = [state for state in self._states if state.offered < recent]
                 for states in filter(None, (current, behind)):
                     tasks.create_task(self._follow(states), name="follower")
         finally:
@@ -250,7 +250,7 @@ class Follower:
 
     async def _offer(self, block: FollowedBlock, states: Sequence[_ConsumerState]) -> None:
         """Queues each consumer's part of `block`, if the consumer wants it."""
-        present = {type(each.action) for each in block.actions}
+        present = {type(followed.action) for followed in block.actions}
         for state in states:
             if block.height <= state.offered:
                 continue
@@ -286,8 +286,8 @@ class Follower:
                 await self._pause(block.height)
                 for batch in state.batches(block):
                     if len(batch) == 1 or not await _try_batch(state.consumer, batch):
-                        for each in batch:
-                            await self._consume(state.consumer, each)
+                        for single_block in batch:
+                            await self._consume(state.consumer, single_block)
                     state.done = batch[-1].height
                     self._changed.set()
                 state.busy = False
@@ -329,9 +329,9 @@ class Follower:
             return
         block = await self._chain.in_thread(partial(self._blocks.read, place.height))
         same = [
-            each
-            for each in block.actions
-            if (each.transaction, each.position) == (place.transaction, place.action)
+            followed
+            for followed in block.actions
+            if (followed.transaction, followed.position) == (place.transaction, place.action)
         ]
         failed = await self._find_failures(consumer, block._replace(actions=tuple(same)), 0.0)
         if failed:
@@ -376,7 +376,7 @@ class Follower:
 async def _try_batch(consumer: BlockConsumer, blocks: Sequence[FollowedBlock]) -> bool:
     """Processes `blocks` as one batch. Returns False on failure, so that the caller can repeat them
     one by one and attribute the failure to the right block."""
-    actions = tuple([each for block in blocks for each in block.actions])
+    actions = tuple([followed for block in blocks for followed in block.actions])
     try:
         await consumer.consume(blocks[0]._replace(actions=actions, parts=tuple(blocks)))
     except Exception as error:

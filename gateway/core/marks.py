@@ -28,12 +28,13 @@ class ChainMarks:
         """Returns the values that this gateway recorded in `block` for this purpose."""
         # Another member could copy the mark of a transaction that is pending or has failed.
         padded = (
-            self._masked(each.action.mark[:_SALT_BYTES], each.action.mark[_SALT_BYTES:])
-            for each in block.actions
-            if isinstance(each.action, GatewayMark) and each.sender == self._chain.wallet.principal
+            self._masked(followed.action.mark[:_SALT_BYTES], followed.action.mark[_SALT_BYTES:])
+            for followed in block.actions
+            if isinstance(followed.action, GatewayMark)
+            and followed.sender == self._chain.wallet.principal
         )
-        return [each[:VALUE_BYTES] for each in padded if not any(each[VALUE_BYTES:])]
+        return [mark[:VALUE_BYTES] for mark in padded if not any(mark[VALUE_BYTES:])]
 
     def _masked(self, salt: bytes, value: bytes) -> bytes:
         mask = hmac.digest(self._key, salt, "sha256")[: len(value)]
-        return bytes(one ^ other for one, other in zip(value, mask, strict=True))
+        return bytes(byte ^ other for byte, other in zip(value, mask, strict=True))

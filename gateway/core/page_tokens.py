@@ -40,4 +40,4 @@ def _decode(token: str) -> bytes:
 
 
 def _associated(context: tuple[bytes, ...]) -> list[bytes]:
-    return [b"".join(len(each).to_bytes(4, "big") + each for each in context)]
+    return [b"".join(len(part).to_bytes(4, "big") + part for part in context)]

@@ -122,8 +122,8 @@ class Database(ABC):
             with self._transaction(writes=True) as connection:
                 self._open.writing = connection
                 try:
-                    for each in self._undos:
-                        each()
+                    for registered_undo in self._undos:
+                        registered_undo()
                     yield connection
                 finally:
                     self._open.writing = None

@@ -44,7 +44,7 @@ class EncryptedMap:
     def values(self, parse: Callable[[bytes], T]) -> list[T]:
         """Returns all values that `parse` can decode, in insertion order."""
         parsed = (self._database.decode("item", parse, raw) for _, raw in self.items())
-        return [each for each in parsed if each is not None]
+        return [pair for pair in parsed if pair is not None]
 
     def __len__(self) -> int:
         with self._database.reading() as rows:

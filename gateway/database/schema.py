@@ -110,12 +110,12 @@ def migrate(
 def recreate(rows: Rows, engine: Engine, schemas: Sequence[Schema], *, drop_others: bool) -> None:
     """Gives each derived schema that is new or has changed empty tables and cursors. `drop_others`
     also removes derived tables that only another release knows, since no erasure reaches them."""
-    wanted = {each.name: each for each in schemas if isinstance(each, Derived)}
+    wanted = {schema.name: schema for schema in schemas if isinstance(schema, Derived)}
     for name, fingerprint, tables in rows.all("SELECT name, fingerprint, tables FROM derived"):
         if name in wanted and wanted[name].fingerprint == fingerprint:
             del wanted[name]
         elif name in wanted or drop_others:
-            _run(rows, engine, (f"DROP TABLE {each}" for each in re.findall(r"\w+", tables)))
+            _run(rows, engine, (f"DROP TABLE {table}" for table in re.findall(r"\w+", tables)))
             rows.run("DELETE FROM derived WHERE name = ?", (name,))
     for schema in wanted.values():
         _run(rows, engine, schema.statements)

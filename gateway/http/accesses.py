@@ -63,7 +63,7 @@ class AccessFlags:
 
 
 def _names(patients: Iterable[Entry], parameter: str) -> list[frozenset[str]]:
-    found = (_words(name) for each in patients for name in each.strings.get(parameter, ()))
+    found = (_words(name) for patient in patients for name in patient.strings.get(parameter, ()))
     return [words for words in found if words]
 
 
@@ -111,17 +111,17 @@ async def list_flagged_accesses(call: Call) -> web.Response:
         store = call.request.app[RESOURCES]
         flags = AccessFlags(store.record_index, names.values())
 
-        def flagged(each: ListedAccess) -> FlaggedAccess:
-            name = names.get(each.entry.actor)
-            if each.entry.user is not None:
-                name = call.request.app[STAFF_NAMES].reader_of(each.entry)
-            if each.reader.kind != "clinician":
-                return FlaggedAccess(each, name, ())
-            person = person_of(view, owner_of(each.id)).ids
-            reasons = tuple(flags.of(person, name, each.logged_ms))
-            records = each.entry.records
+        def flagged(access: ListedAccess) -> FlaggedAccess:
+            name = names.get(access.entry.actor)
+            if access.entry.user is not None:
+                name = call.request.app[STAFF_NAMES].reader_of(access.entry)
+            if access.reader.kind != "clinician":
+                return FlaggedAccess(access, name, ())
+            person = person_of(view, owner_of(access.id)).ids
+            reasons = tuple(flags.of(person, name, access.logged_ms))
+            records = access.entry.records
             only_details = bool(records) and all(map(store.persons.entry, records))
-            return FlaggedAccess(each, name, reasons, only_details)
+            return FlaggedAccess(access, name, reasons, only_details)
 
         found = access_page(view, member, call.arguments)
         return Page(tuple(map(flagged, found.items)), found.next)

@@ -95,8 +95,8 @@ class _Request:
     def types(self) -> dict[str, str]:
         """Maps each supported scope that the app asked for to its FHIR resource type."""
         scopes = patient_scopes(self._requested)
-        known = (it for it in scopes if it.resource_type in {ANY_TYPE, *SUPPORTED})
-        return {each.value: each.resource_type for each in known}
+        known = (scope for scope in scopes if scope.resource_type in {ANY_TYPE, *SUPPORTED})
+        return {scope.value: scope.resource_type for scope in known}
 
     @property
     def scopes(self) -> tuple[str, ...]:
@@ -114,7 +114,9 @@ class _Request:
         is_challenge = re.fullmatch("[A-Za-z0-9_-]{43}", get("code_challenge", ""))
         if get("code_challenge_method") != "S256" or not is_challenge:
             return "invalid_request", "PKCE is required, with code_challenge_method S256"
-        if get("aud", "").removesuffix("/") not in {each + BASE for each in call.api.base_urls}:
+        if get("aud", "").removesuffix("/") not in {
+            base_url + BASE for base_url in call.api.base_urls
+        }:
             return "invalid_request", "aud must be the FHIR base URL of this server"
         if not get("state"):
             return "invalid_request", "state is required"
@@ -166,7 +168,9 @@ async def list_apps(call: Call) -> web.Response:
     """Lists the apps that patients can connect at this node."""
     _check_not_operator(call)
     apps = await call.backend.in_thread(call.request.app[CONNECTIONS].apps.current)
-    return call.reply(AppList(tuple(AppName(each, app.name) for each, app in apps.items())))
+    return call.reply(
+        AppList(tuple(AppName(principal, app.name) for principal, app in apps.items()))
+    )
 
 
 @APP_ROUTES.route("GET /v1/app-requests/{request}", _PEOPLE, responds_with(AppRequest), _REQUEST)
@@ -245,9 +249,11 @@ async def _parse(call: Call, query: str) -> _Request:
     if len(query) > QUERY_BYTES_MAX or len(fields) != len(pairs):
         raise _invalid(f"the query repeats a parameter or exceeds {QUERY_BYTES_MAX} bytes")
     apps = await call.backend.in_thread(call.request.app[CONNECTIONS].apps.current)
-    principal = next((each for each in apps if each.hex() == fields.get("client_id")), b"")
+    principal = next((app_id for app_id in apps if app_id.hex() == fields.get("client_id")), b"")
     entry = (
-        await read_state(call, lambda it: queries.principal(it, principal)) if principal else None
+        await read_state(call, lambda state: queries.principal(state, principal))
+        if principal
+        else None
     )
     if entry is None or (entry.kind, entry.organization) != ("app", call.backend.me):
         raise _invalid("client_id is not an app enrolled by this hospital and listed in apps.toml")

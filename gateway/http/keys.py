@@ -67,7 +67,7 @@ async def prepare_organization_key(call: Call) -> web.Response:
 async def list_staff_names(call: Call) -> web.Response:
     """Lists the names of this organization's staff, with their principal IDs."""
     found = await call.backend.in_thread(call.request.app[STAFF_NAMES].current)
-    return call.reply(StaffNameList(tuple(StaffName(*each) for each in found.items())))
+    return call.reply(StaffNameList(tuple(StaffName(*pair) for pair in found.items())))
 
 
 def _require_administrator(call: Call) -> ServiceKeys:

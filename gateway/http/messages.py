@@ -98,7 +98,7 @@ def _readable(call: Call) -> list[tuple[bytes, SourceEntry]]:
             for source, entry in sorted(sources_of(state, authors, *ids).items())
             if source > call.arguments["after"]
             and is_kept(state, entry)
-            and (not is_patient or all(is_own(state, each) for each in entry.records))
+            and (not is_patient or all(is_own(state, record) for record in entry.records))
         ]
 
 

@@ -110,7 +110,7 @@ def _identity_conflict(other: AnotherPerson) -> Problem:
         CONTRADICTED,
         "the listed fields contradict the hospital's Patient record, or a join requires them, so "
         "these may be two different people",
-        field=", ".join(f"body.{each}" for each in other.elements),
+        field=", ".join(f"body.{element}" for element in other.elements),
         fix="correct these fields, either in the request or in the existing Patient",
     )
 
@@ -148,11 +148,22 @@ async def list_duplicates(call: Call) -> web.Response:
 
     def readable() -> Duplicates:
         found = known.duplicates(patient or None)
-        pairs = (DuplicateDocument(*it) for it in found if _readable_patients(call, *it[:2]))
+        pairs = (
+            DuplicateDocument(*duplicate)
+            for duplicate in found
+            if _readable_patients(call, *duplicate[:2])
+        )
         corrections = (
-            CorrectionDocument(owner_of(it.record), it.record, it.version, it.time_ms, it.elements)
-            for it in known.corrections(patient or None)
-            if len(it.elements) > 1 and _readable_patients(call, owner_of(it.record))
+            CorrectionDocument(
+                owner_of(correction.record),
+                correction.record,
+                correction.version,
+                correction.time_ms,
+                correction.elements,
+            )
+            for correction in known.corrections(patient or None)
+            if len(correction.elements) > 1
+            and _readable_patients(call, owner_of(correction.record))
         )
         return Duplicates(tuple(pairs), tuple(corrections))
 
@@ -268,10 +279,12 @@ def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
     """Returns the IDs of this organization's Patient records for the pseudonyms `*patients`, or
     None if the caller may not read one of those records. Blocking."""
     store = call.request.app[RESOURCES]
-    records = [record for each in patients for record, _ in store.persons.patients_of(each)]
+    records = [record for patient in patients for record, _ in store.persons.patients_of(patient)]
     with store.reader.permissions_for(Requester(call.authenticated.principal, "TREAT")) as rules:
         decisions = map(rules.decision, records)
-        return records if all(each is None or each.permit for each in decisions) else None
+        return (
+            records if all(decision is None or decision.permit for decision in decisions) else None
+        )
 
 
 async def _propose[T](call: Call, propose: Callable[[bytes], Awaitable[T]]) -> T:

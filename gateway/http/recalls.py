@@ -165,10 +165,10 @@ async def _tags(call: Call, numbers: list[int]) -> dict[int, tuple[bytes, str]]:
     """Returns the patient tag and ID of each readable event among `numbers`."""
     events = call.request.app[SUPPLY].events
     return {
-        it.number: (it.entry.tag, str(it.event.get("eventID")))
+        opened.number: (opened.entry.tag, str(opened.event.get("eventID")))
         for start in range(0, len(numbers), DISPENSINGS_MAX)
-        for it in await events.open(numbers[start : start + DISPENSINGS_MAX])
-        if it.entry.tag
+        for opened in await events.open(numbers[start : start + DISPENSINGS_MAX])
+        if opened.entry.tag
     }
 
 
@@ -233,11 +233,12 @@ async def find_recall_patients(call: Call) -> web.Response:
     )
     page = await dispensings_of(call, call.request.app[CHAIN].member, warns_of_inherited=True)
     keys = tag_keys(call.request.app[CHAIN].wallet)
-    tags = await _tags(call, [each.number for each in page.items])
+    tags = await _tags(call, [dispensing.number for dispensing in page.items])
     found = await call.backend.in_thread(lambda: patients_of(keys, tags, names))
     _log_comparison(call, names)
     matches = tuple(
-        MatchDocument(each, found.get(each.number), each.number in tags) for each in page.items
+        MatchDocument(dispensing, found.get(dispensing.number), dispensing.number in tags)
+        for dispensing in page.items
     )
     return call.reply(
         await with_product_names(call, RecallPage(matches, page.next, gaps=page.gaps))

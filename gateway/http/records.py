@@ -169,9 +169,9 @@ async def _is_care_plan_response(call: Call, patient: bytes, digest: bytes) -> b
         if not may_read_responses(decoded(state), reader, patient, call.next_block_ms(state)):
             return False
         return any(
-            (each.organization, each.note) == (member, digest)
+            (version.organization, version.note) == (member, digest)
             for plan, current in CARE_PLAN.scan(state, patient)
-            for each in care_plan_versions(state, plan, current.version)
+            for version in care_plan_versions(state, plan, current.version)
         )
 
     return await read_state(call, is_response) and await may_see(

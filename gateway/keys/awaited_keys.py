@@ -175,15 +175,15 @@ class AwaitedKeys:
         if (split := KEY_SPLIT.get(state, *name.parts)) is None:
             return
         granted = granted_shares(state, KEY_GRANT.key(*name.parts, reader), reader, split)
-        for each in granted:
+        for grant in granted:
             try:
-                self._keyring.share(name, each.sealed, each.commitment, each.custodian)
+                self._keyring.share(name, grant.sealed, grant.commitment, grant.custodian)
             except Tampered as error:
                 if error.code == WRONG_SHARE:
-                    yield each.custodian, f"its key custodian {error.cause}"
+                    yield grant.custodian, f"its key custodian {error.cause}"
                 else:
                     yield None, error.cause
-        for member in sorted(set(split.custodians) - {each.custodian for each in granted}):
+        for member in sorted(set(split.custodians) - {grant.custodian for grant in granted}):
             if is_organization_suspended(state, member):
                 yield member, f"its key custodian {member} is suspended or has left"
             else:

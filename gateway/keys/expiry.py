@@ -151,8 +151,8 @@ class ConsentExpiry:
     def _next_expiries(self, names: Iterable[CategoryName]) -> list[ConsentEnd]:
         with self._chain.snapshot() as state:
             found = []
-            for each in dict.fromkeys(names):
-                name = current_name(state, each.owner, each.category, each.author)
+            for scheduled in dict.fromkeys(names):
+                name = current_name(state, scheduled.owner, scheduled.category, scheduled.author)
                 if name is None:
                     continue
                 end_ms = next_end_ms(state, name, self._chain.next_block_ms())

@@ -44,13 +44,17 @@ class Inheritance(BlockConsumer):
     def authors(self, state: StateReader) -> dict[bytes, str]:
         """Maps owner ID to member ID for each former member whose keys this one inherited."""
         found = queries.predecessors(state, self._chain.member)
-        return {organization_owner(each): each for each in found}
+        return {organization_owner(predecessor): predecessor for predecessor in found}
 
     def keyring(self) -> tuple[tuple[bytes, PrivateKey], ...]:
         """Returns the inherited private keys as (former member's owner ID, key). Raises `Busy` if
         this node has not downloaded them yet."""
         found = self.authors(self._chain.state)
-        return tuple((owner, key) for owner, each in found.items() for key in self.keys_of(each))
+        return tuple(
+            (owner, key)
+            for owner, predecessor in found.items()
+            for key in self.keys_of(predecessor)
+        )
 
     async def find(self, name: CategoryName, member: str) -> CategoryKey | None:
         """Returns the category key `name`, using the private keys inherited from the former
@@ -71,8 +75,8 @@ class Inheritance(BlockConsumer):
 
     async def consume(self, block: FollowedBlock) -> None:
         """Accepts each key handover to this organization, if it contains the keys that it lists."""
-        for each in block.actions:
-            offer = each.action
+        for followed in block.actions:
+            offer = followed.action
             if not isinstance(offer, HandoverOffer):
                 continue
             member = await self._chain.in_thread(partial(self._acceptable, offer))
@@ -106,7 +110,7 @@ class Inheritance(BlockConsumer):
             keys = open_handover(self._read(offer.sealed), self._chain_id, member, ours)
         except AttachmentErased, InvalidMessage, Tampered:
             keys = None
-        if keys is not None and {each.public.hash for each in keys} >= set(offer.keys):
+        if keys is not None and {key.public.hash for key in keys} >= set(offer.keys):
             return member
         _LOG.error(
             "rejected the key handover from %s: it cannot be decrypted or lacks a key "

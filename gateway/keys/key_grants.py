@@ -74,7 +74,7 @@ class KeyGranter:
             return True  # Every member warns of a surge, even if it has no key to grant.
         state = self._chain.state
         inherited = self._inheritance.authors(state)
-        return may_have_access(state, block, lambda it: bool(self._grantable(it, inherited)))
+        return may_have_access(state, block, lambda entry: bool(self._grantable(entry, inherited)))
 
     async def consume(self, block: FollowedBlock) -> None:
         """Grants the keys that the accesses in `block` need, in as few transactions as possible.
@@ -96,8 +96,8 @@ class KeyGranter:
             if await self._grant_all(await self._pending(accesses), late):
                 break
         else:
-            for one in await self._pending(accesses):
-                await self._grant([one], late)
+            for due in await self._pending(accesses):
+                await self._grant([due], late)
         if late:
             raise late[0]
 
@@ -106,8 +106,8 @@ class KeyGranter:
         records unusually often."""
         recent: dict[str, int] = {}
         with self._chain.snapshot() as state:
-            for each in emergencies:
-                opened = patient_queries.emergency(state, each)
+            for emergency in emergencies:
+                opened = patient_queries.emergency(state, emergency)
                 # A flagged access can cite an emergency that does not exist.
                 if opened is not None and patient_queries.in_surge(opened):
                     recent[opened.organization] = max(
@@ -132,8 +132,8 @@ class KeyGranter:
             # Keys are granted per organization, so its individual readers share one grant.
             found: dict[tuple[CategoryName, bytes], PendingGrant] = {}
             inherited = self._inheritance.authors(state)
-            for each in accesses:
-                for due in self._grants_for(state, each, inherited, at_ms):
+            for access in accesses:
+                for due in self._grants_for(state, access, inherited, at_ms):
                     found.setdefault((due.name, due.reader.id), due)
             return list(found.values())
 
@@ -159,9 +159,9 @@ class KeyGranter:
         """Returns the contents of the access `entry` whose keys this gateway must grant."""
         is_foreign, owner = entry.organization != self._chain.member, self._chain.owner
         return [
-            it
-            for it in entry.contents
-            if it.author in inherited or (is_foreign and it.author == owner)
+            content
+            for content in entry.contents
+            if content.author in inherited or (is_foreign and content.author == owner)
         ]
 
     async def _grant_all(self, due: Sequence[PendingGrant], late: list[Unavailable]) -> bool:
@@ -173,18 +173,20 @@ class KeyGranter:
 
     async def _grant(self, due: Sequence[PendingGrant], late: list[Unavailable]) -> bool:
         """Commits one batch, and adds an error to `late` for each key that is not downloaded."""
-        keys = await asyncio.gather(*(self._key(each.name, each.predecessor) for each in due))
-        late.extend(each for each in keys if isinstance(each, Unavailable))
+        keys = await asyncio.gather(*(self._key(grant.name, grant.predecessor) for grant in due))
+        late.extend(key for key in keys if isinstance(key, Unavailable))
         available = [
-            (each, key) for each, key in zip(due, keys, strict=True) if isinstance(key, CategoryKey)
+            (grant, key)
+            for grant, key in zip(due, keys, strict=True)
+            if isinstance(key, CategoryKey)
         ]
         if not available:
             return True
         builder = self._chain.builder()
 
         def seal() -> None:
-            for each, key in available:
-                self._add(builder, each, key)
+            for grant, key in available:
+                self._add(builder, grant, key)
 
         await self._chain.in_thread(seal)
         try:
@@ -233,27 +235,27 @@ def may_have_access(
 ) -> bool:
     """Returns False if no access that `block` logs `matters`. This runs in the event loop, so it
     returns True without looking if there are many accesses."""
-    entries = (ACCESS.get(decoded(state), each) for each in logged_accesses(block))
+    entries = (ACCESS.get(decoded(state), access) for access in logged_accesses(block))
     return len(block.actions) > INSPECTED_ACCESSES_MAX or any(map(matters, filter(None, entries)))
 
 
 def logged_accesses(block: FollowedBlock) -> Iterator[bytes]:
     """Yields the IDs of the accesses that `block` logs."""
-    for each in block.actions:
-        if isinstance(each.action, AccessLog):
-            yield access_id(each.action.access, block.timestamp_ms)
-        elif isinstance(each.action, DiscoveryAnswer):
-            yield from hit_accesses(each.action, block.timestamp_ms)
+    for followed in block.actions:
+        if isinstance(followed.action, AccessLog):
+            yield access_id(followed.action.access, block.timestamp_ms)
+        elif isinstance(followed.action, DiscoveryAnswer):
+            yield from hit_accesses(followed.action, block.timestamp_ms)
 
 
 def _emergencies(block: FollowedBlock) -> list[bytes]:
     """Returns the IDs of the emergencies cited by the accesses in `block`."""
     return [
-        each.action.cited
-        for each in block.actions
-        if isinstance(each.action, AccessLog)
-        and each.action.basis == "emergency"
-        and each.action.cited is not None
+        followed.action.cited
+        for followed in block.actions
+        if isinstance(followed.action, AccessLog)
+        and followed.action.basis == "emergency"
+        and followed.action.cited is not None
     ]
 
 
@@ -299,6 +301,6 @@ async def follow_in_memory(chain: Chain, consumers: Sequence[BlockConsumer], sta
     """Runs `consumers` on the blocks after height `start`, without the database, until canceled."""
     with closing(in_memory()) as scratch:
         heights = cursors.Cursors(scratch)
-        for each in consumers:
-            await chain.in_thread(partial(heights.advance, each.name, start))
+        for consumer in consumers:
+            await chain.in_thread(partial(heights.advance, consumer.name, start))
         await Follower(chain, heights, consumers, Failures(scratch, chain, RETRY_S)).run()

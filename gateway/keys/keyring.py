@@ -69,7 +69,7 @@ class Keyring:
             seals = SEALS.decode(self._chain.sealed_key(epoch.seals))
         except AttachmentMissing, AttachmentErased, AttachmentDamaged, InvalidMessage:
             return None
-        return frozenset(each.recipient for each in seals.seals)
+        return frozenset(seal.recipient for seal in seals.seals)
 
     def search(self, name: CategoryName) -> CategoryKey | None:
         """Returns the category key `name`, or None. This is the blocking form of `Keyring.find`."""
@@ -133,7 +133,8 @@ class Keyring:
     def _join(self, shares: tuple[GrantedShare, ...], name: CategoryName) -> CategoryKey | None:
         try:
             first, second = (
-                self.share(name, it.sealed, it.commitment, it.custodian) for it in shares
+                self.share(name, share.sealed, share.commitment, share.custodian)
+                for share in shares
             )
         except Tampered:
             return None  # The author can still grant the key. If not, `AwaitedKeys` reports this.
@@ -158,8 +159,8 @@ class Keyring:
 
     def _has_every_organization_key(self) -> bool:
         state, member = decoded(self._chain.state), self._chain.member
-        hashes = {each.public.hash for each in self._chain.wallet.organization_keys}
-        held = sum(ORGANIZATION_KEY.get(state, member, each) is not None for each in hashes)
+        hashes = {key.public.hash for key in self._chain.wallet.organization_keys}
+        held = sum(ORGANIZATION_KEY.get(state, member, key_hash) is not None for key_hash in hashes)
         return held == count_keys(state, organization_of(state, member))
 
     def _open(self, digest: bytes, name: CategoryName) -> CategoryKey | None:

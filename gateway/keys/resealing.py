@@ -49,12 +49,16 @@ CHANGES_MAX: Final = 16
 def principals_with_new_keys(state: DecodedState, block: FollowedBlock) -> list[bytes]:
     """Returns the principals whose keys changed in `block`: they got their current encryption key,
     or their provisional keys became valid for all authors' records."""
-    named = [each.patients[0] for each in changes_in(state, block).values()]
-    named += [each.action.principal for each in block.actions if isinstance(each.action, KeyRotate)]
+    named = [change.patients[0] for change in changes_in(state, block).values()]
+    named += [
+        followed.action.principal
+        for followed in block.actions
+        if isinstance(followed.action, KeyRotate)
+    ]
     return [
-        each
-        for each in dict.fromkeys(named)
-        if key_changes.changed_ms(state, each) == block.timestamp_ms
+        patient
+        for patient in dict.fromkeys(named)
+        if key_changes.changed_ms(state, patient) == block.timestamp_ms
     ]
 
 
@@ -88,7 +92,7 @@ class KeyResealer(BlockConsumer):
             lambda: principals_with_new_keys(decoded(self._chain.state), block)
         ):
             current = await in_thread(partial(self._current, patient))
-            ours = [each for each in current if each.author == self._chain.owner]
+            ours = [name for name in current if name.author == self._chain.owner]
             if not current:
                 continue
             if await in_thread(partial(self._needs_rotation, patient, ours)):
@@ -104,7 +108,7 @@ class KeyResealer(BlockConsumer):
         """Returns this organization's first key name for each category that `block` creates."""
         return [
             CategoryName(action.owner, action.category, self._chain.owner, FIRST_EPOCH)
-            for action in (each.action for each in block.actions)
+            for action in (followed.action for followed in block.actions)
             if isinstance(action, CategoryOpen)
         ]
 
@@ -134,7 +138,7 @@ class KeyResealer(BlockConsumer):
         state = decoded(self._chain.state)
         authors = (self._chain.owner, *self._inheritance.authors(state))
         names = [name for author in authors for name in current_names(state, patient, author)]
-        return [each for each in names if not is_key_erased(state, *each.parts)]
+        return [name for name in names if not is_key_erased(state, *name.parts)]
 
     def _pending(self, patient: bytes, current: Sequence[CategoryName]) -> _PendingReseal:
         with self._chain.snapshot() as state:
@@ -143,7 +147,7 @@ class KeyResealer(BlockConsumer):
             key = entry.key_for(self._chain.member)
             names = [
                 CategoryName(patient, category, author, epoch)
-                for category, author in ((each.category, each.author) for each in current)
+                for category, author in ((name.category, name.author) for name in current)
                 for epoch in sorted(
                     epochs_in_use(state, patient, AccessedContent(category, author))
                 )
@@ -167,9 +171,9 @@ class KeyResealer(BlockConsumer):
         state = decoded(self._chain.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(
-            each.reader == patient and each.entry.granted_ms > changed_ms
+            grant.reader == patient and grant.entry.granted_ms > changed_ms
             for name in current
-            for each in all_grants(state, name)
+            for grant in all_grants(state, name)
         )
 
     async def _find(self, name: CategoryName, predecessor: str | None) -> CategoryKey | None:

@@ -48,8 +48,12 @@ class GrantedKey(NamedTuple):
 
 def changes_in(state: DecodedState, block: FollowedBlock) -> dict[bytes, IdentityChangeEntry]:
     """Returns the identity changes that `block` proposes or advances, as they are in `state`."""
-    ids = (each.action.change for each in block.actions if isinstance(each.action, ChangeStep))
-    return {each: entry for each in ids if (entry := IDENTITY_CHANGE.get(state, each))}
+    ids = (
+        followed.action.change
+        for followed in block.actions
+        if isinstance(followed.action, ChangeStep)
+    )
+    return {change: entry for change in ids if (entry := IDENTITY_CHANGE.get(state, change))}
 
 
 def reader_of(access: AccessEntry) -> bytes:
@@ -189,7 +193,7 @@ def current_names(state: DecodedState, owner: bytes, author: bytes) -> list[Cate
 
 def reader_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
     """Returns the grants of all epochs of the category key `name` to anyone but its owner."""
-    return [each for each in all_grants(state, name) if each.reader != name.owner]
+    return [grant for grant in all_grants(state, name) if grant.reader != name.owner]
 
 
 def all_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
@@ -240,7 +244,7 @@ def next_end_ms(state: DecodedState, name: CategoryName, at_ms: int) -> int | No
         if grant.epoch == name.epoch or grant.entry.consent is not None:
             consent = grant.entry.consent or _cited_consent(state, grant)
             ends.append(None if consent is None else _consent(state, consent).valid_until_ms)
-    return min((each for each in ends if each is not None and each > at_ms), default=None)
+    return min((end_ms for end_ms in ends if end_ms is not None and end_ms > at_ms), default=None)
 
 
 def _is_basis_valid(state: DecodedState, name: CategoryName, grant: GrantedKey, at_ms: int) -> bool:
@@ -253,9 +257,10 @@ def _is_basis_valid(state: DecodedState, name: CategoryName, grant: GrantedKey, 
     if access.records:
         found = [target_of(state, record) for record in access.records]
         targets = [
-            each
-            for each in found
-            if each is not None and (each.category, each.author) == (name.category, name.author)
+            target
+            for target in found
+            if target is not None
+            and (target.category, target.author) == (name.category, name.author)
         ]
     return any(basis_permits(state, actor, target, access, at_ms) for target in targets)
 
@@ -276,7 +281,7 @@ def _is_standing_consent_valid(
     target = Target(name.owner, name.category, name.author, None, None)
     for purpose in entry.covered_purposes:
         fitting = applicable_consents(state, actor, target, purpose, at_ms)
-        if permits(fitting) and consent in [each.consent for each in deciding(fitting)]:
+        if permits(fitting) and consent in [considered.consent for considered in deciding(fitting)]:
             return True
     return False
 

@@ -106,7 +106,7 @@ class KeyRotator(BlockConsumer):
         """Rotates the category keys of the patients whose readers lost access in `block`, and
         schedules further rotations for when their remaining consents expire."""
         patients, ended = await self._chain.in_thread(lambda: self._affected(block))
-        names = [name for each in patients for name in await self._own_keys(each)]
+        names = [name for patient in patients for name in await self._own_keys(patient)]
         await self.rotate(names)
         await self.expiry.watch(names)
         for patient in ended:
@@ -116,14 +116,23 @@ class KeyRotator(BlockConsumer):
         """Returns the patient IDs whose readers or links `block` changes, and those among them
         whose epochs it may end."""
         # Skip key grants: there is one for every access, and they never end an epoch.
-        ending = [it for it in block.actions if not isinstance(it.action, KeyGrant | ShareGrant)]
+        ending = [
+            followed
+            for followed in block.actions
+            if not isinstance(followed.action, KeyGrant | ShareGrant)
+        ]
         with self._chain.snapshot() as state:
             changes = changes_in(state, block).values()
-            relinked = [it for each in changes if each.signing_key is None for it in each.patients]
+            relinked = [
+                patient
+                for change in changes
+                if change.signing_key is None
+                for patient in change.patients
+            ]
             ended = dict.fromkeys(
                 covered
-                for each in (*_patients(ending), *relinked)
-                for covered in person_of(state, each).covered(each)
+                for patient in (*_patients(ending), *relinked)
+                for covered in person_of(state, patient).covered(patient)
             )
         return list(dict.fromkeys((*_patients(block.actions), *ended))), list(ended)
 
@@ -160,7 +169,9 @@ class KeyRotator(BlockConsumer):
     def at_hand(self, names: Sequence[CategoryName]) -> dict[CategoryName, CategoryKey]:
         """Returns those of the keys `names` that can encrypt new records right away. Blocking."""
         overdue, current = self._inspect(names)
-        return {} if overdue else {it: key for it in current if (key := self._keyring.kept(it))}
+        return (
+            {} if overdue else {name: key for name in current if (key := self._keyring.kept(name))}
+        )
 
     async def ready(self, names: Sequence[CategoryName]) -> list[CategoryKey]:
         """Returns the keys that encrypt new records in the categories of `names`, after any
@@ -209,8 +220,8 @@ class KeyRotator(BlockConsumer):
                 overdue = await self._overdue(names, force=force)
                 if not overdue or await self._commit(overdue):
                     return
-            for one in await self._overdue(names, force=force):
-                await self._commit([one])
+            for rotation in await self._overdue(names, force=force):
+                await self._commit([rotation])
 
     async def _overdue(
         self, names: Sequence[CategoryName], *, force: bool
@@ -250,8 +261,8 @@ class KeyRotator(BlockConsumer):
             builder.custodians = usable_custodians(self._chain)
             # The new key is random, so a zero placeholder can stand in for the current secret.
             return [
-                builder.rotate_category(CategoryKey(each.name, bytes(32)), each.recipients)
-                for each in overdue
+                builder.rotate_category(CategoryKey(rotation.name, bytes(32)), rotation.recipients)
+                for rotation in overdue
             ]
 
         fresh = await self._chain.in_thread(seal)
@@ -277,15 +288,15 @@ class KeyRotator(BlockConsumer):
 def _patients(actions: Sequence[FollowedAction]) -> list[bytes]:
     """Returns the patients whose access rights or key grants are changed by `actions`."""
     found: dict[bytes, None] = {}
-    for each in actions:
-        action = each.action
+    for followed in actions:
+        action = followed.action
         match action:
             case ConsentRevoke() | ConsentGrant():
                 found[owner_of(action.consent)] = None
             case ProxyRevoke():
                 found[action.patient] = None
             case ProxyAppoint():
-                found[each.sender] = None
+                found[followed.sender] = None
             case EmergencyClose() | EmergencyReview():
                 found[owner_of(action.emergency)] = None
             case KeyGrant(access=access) | ShareGrant(grant=KeyGrant(access=access)):
@@ -296,8 +307,8 @@ def _patients(actions: Sequence[FollowedAction]) -> list[bytes]:
 
 
 def _current(state: DecodedState, names: Iterable[CategoryName]) -> list[CategoryName]:
-    current = [current_name(state, each.owner, each.category, each.author) for each in names]
-    return list(dict.fromkeys(each for each in current if each is not None))
+    current = [current_name(state, name.owner, name.category, name.author) for name in names]
+    return list(dict.fromkeys(name for name in current if name is not None))
 
 
 def _recipients(

@@ -63,7 +63,7 @@ class ServiceKeys:
         """Generates and saves new service keys, and returns their public keys. Raises `Busy` if the
         service wallet cannot be written, or `WalletError` if it is unusable."""
         random = self._chain.random
-        return pending_card(await self._change(lambda it: with_pending_keys(it, random)))
+        return pending_card(await self._change(lambda wallet: with_pending_keys(wallet, random)))
 
     async def prepare_organization_key(self, administrator: bytes) -> EncryptionKey:
         """Generates and saves a new organization key, and returns its public key. Raises `Busy` or
@@ -81,9 +81,9 @@ class ServiceKeys:
     def wants(self, block: FollowedBlock) -> bool:
         service = self._chain.wallet.principal
         return any(
-            isinstance(each.action, OrganizationRekey)
-            or (isinstance(each.action, KeyRotate) and each.action.principal == service)
-            for each in block.actions
+            isinstance(followed.action, OrganizationRekey)
+            or (isinstance(followed.action, KeyRotate) and followed.action.principal == service)
+            for followed in block.actions
         )
 
     async def consume(self, block: FollowedBlock) -> None:  # noqa: ARG002 - the tip decides

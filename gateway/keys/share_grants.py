@@ -50,7 +50,9 @@ class ShareGranter(KeyGranter):
         """For each author, the key and attachment of its latest share that turned out wrong."""
 
     def wants(self, block: FollowedBlock) -> bool:
-        return may_have_access(self._chain.state, block, lambda it: bool(self._grantable(it, ())))
+        return may_have_access(
+            self._chain.state, block, lambda entry: bool(self._grantable(entry, ()))
+        )
 
     async def consume(self, block: FollowedBlock) -> None:
         """Grants the shares that the accesses in `block` still need after the author's time."""
@@ -65,14 +67,16 @@ class ShareGranter(KeyGranter):
 
     def _grantable(self, entry: AccessEntry, _: Container[bytes], /) -> list[AccessedContent]:
         return [
-            it for it in entry.contents if it.author not in {reader_of(entry), self._chain.owner}
+            content
+            for content in entry.contents
+            if content.author not in {reader_of(entry), self._chain.owner}
         ]
 
     def _grants_for(
         self, state: DecodedState, access: bytes, inherited: Mapping[bytes, str], at_ms: int
     ) -> Iterator[PendingGrant]:
         member = self._chain.member
-        if not any(it.share_of(member) for _, it in KEY_SPLIT.scan(state, owner_of(access))):
+        if not any(split.share_of(member) for _, split in KEY_SPLIT.scan(state, owner_of(access))):
             return
         for due in super()._grants_for(state, access, inherited, at_ms):
             split, reader = KEY_SPLIT.get(state, *due.name.parts), due.reader.id
@@ -80,7 +84,7 @@ class ShareGranter(KeyGranter):
                 granted = granted_shares(
                     state, KEY_GRANT.key(*due.name.parts, reader), reader, split
                 )
-                if all(each.custodian != member for each in granted):
+                if all(grant.custodian != member for grant in granted):
                     yield due
 
     async def _key(self, name: CategoryName, _: str | None, /) -> CategoryKey | Unavailable | None:

@@ -55,20 +55,22 @@ def _named(state: DecodedState, member: str) -> Custodians | None:
     entry = CUSTODIANS.get(state, member)
     if entry is None:
         return None
-    return Custodians(tuple(organization_of(state, it) for it in entry.members), entry.coverage)
+    return Custodians(
+        tuple(organization_of(state, custodian) for custodian in entry.members), entry.coverage
+    )
 
 
 def _problem(state: DecodedState, named: Custodians | None) -> str | None:
     if named is None or not named.members:
         return "no key custodians are named"
-    for each in named.members:
-        if former_member(state, each.id) is not None:
-            return f"the key custodian {each.id} has left"
-        if is_organization_suspended(state, each.id):
-            return f"the key custodian {each.id} is suspended"
-        if not _is_usable(each.encryption_key):
-            return f"the key custodian {each.id} has an unusable encryption key"
-    members = [each.id for each in named.members]
+    for custodian in named.members:
+        if former_member(state, custodian.id) is not None:
+            return f"the key custodian {custodian.id} has left"
+        if is_organization_suspended(state, custodian.id):
+            return f"the key custodian {custodian.id} is suspended"
+        if not _is_usable(custodian.encryption_key):
+            return f"the key custodian {custodian.id} has an unusable encryption key"
+    members = [custodian.id for custodian in named.members]
     if have_one_holder(state, members):
         return f"an approved handover joins the key custodians {' and '.join(members)}"
     return None
@@ -164,7 +166,7 @@ class KeySplitter(BlockConsumer):
 
     def _created(self, block: FollowedBlock) -> Iterator[CategoryName]:
         state, author = decoded(self._chain.state), self._chain.owner
-        for action in (each.action for each in block.actions):
+        for action in (followed.action for followed in block.actions):
             assert isinstance(action, PatientRegister | CategoryOpen | CategoryRotate)
             owner = action.patient if isinstance(action, PatientRegister) else action.owner
             epoch = action.epoch if isinstance(action, CategoryRotate) else 0
@@ -183,7 +185,7 @@ class KeySplitter(BlockConsumer):
             )
             if author == self._chain.owner or author in goal.inherited:
                 names += [
-                    CategoryName(owner, category, author, it) for it in range(entry.epoch + 1)
+                    CategoryName(owner, category, author, epoch) for epoch in range(entry.epoch + 1)
                 ]
         return names, page[-1][0] if page else None
 
@@ -215,10 +217,16 @@ class KeySplitter(BlockConsumer):
     ) -> tuple[list[CategoryName], list[CategoryName]]:
         """Returns the keys that need a new split, and those whose shares must only be erased."""
         state, outdated, unwanted = decoded(self._chain.state), [], []
-        wanted = [(each.id, each.encryption_key.hash) for each in goal.custodians.members]
+        wanted = [
+            (custodian.id, custodian.encryption_key.hash) for custodian in goal.custodians.members
+        ]
         for name in names:
             split = KEY_SPLIT.get(state, *name.parts)
-            held = [] if split is None else [(it.custodian, it.sealed_to) for it in split.shares]
+            held = (
+                []
+                if split is None
+                else [(share.custodian, share.sealed_to) for share in split.shares]
+            )
             is_covered = bool(wanted) and goal.custodians.covers(name)
             if is_covered and held == wanted:
                 continue
@@ -244,7 +252,7 @@ class KeySplitter(BlockConsumer):
         if (goal := self._goal()) is None:
             return None
         return {
-            "members": [each.id for each in goal.custodians.members],
+            "members": [custodian.id for custodian in goal.custodians.members],
             "coverage": goal.custodians.coverage,
             "splitting": goal != self._scanning or self._after is not None,
             "checked": self._checked,
@@ -260,7 +268,7 @@ class KeySplitter(BlockConsumer):
         named = _named(state, member)
         is_due = treats_patients(state, member) and (in_production or named is not None)
         if (is_due or (named and named.members)) and (problem := _problem(state, named)):
-            is_small = sum(each.node is not None for each in queries.members(state)) <= SHARES
+            is_small = sum(member.node is not None for member in queries.members(state)) <= SHARES
             cause = f"{problem}, so others cannot open this member's records while its node is down"
             fix = "admit more members: custodians need three nodes" if is_small else _NAME_FIX
             yield NodeWarning("gateway.custodians", cause, fix)

@@ -77,7 +77,7 @@ class Vault(Cursors):
         with self.database.reading():
             first = self._category_keys("owner = ? AND general = 1", self._tag(owner))[:1]
             categories = {key.name.category for key in first} or {
-                each for each in candidates(owner) if _can_be_general(owner, each)
+                category for category in candidates(owner) if _can_be_general(owner, category)
             }
             if len(categories) != 1:
                 return None
@@ -185,7 +185,7 @@ def open_vault(
             f"{folder} contains files from an older software version that had no database",
             fix=f"move {folder} away; the gateway will rebuild its data from the chain",
         )
-    is_new = all(each.name.startswith(SALVAGE_FILE) for each in folder.glob("*"))
+    is_new = all(path.name.startswith(SALVAGE_FILE) for path in folder.glob("*"))
     key = open_vault_key(directory / "keys", passphrase, random, create=is_new)
     folder.mkdir(mode=0o700, exist_ok=True)
     return Vault(open_database(folder, key, url), author)

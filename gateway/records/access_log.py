@@ -114,7 +114,7 @@ class AccessLogger:
                     await self._send_next()
         finally:
             if not call.is_done:
-                self._waiting = [each for each in self._waiting if each.call is not call]
+                self._waiting = [waiting for waiting in self._waiting if waiting.call is not call]
         return tuple(_outcome(entry) for entry in call.entries)
 
     async def _send_next(self) -> None:
@@ -217,7 +217,7 @@ def _round_robin(entries: Sequence[_Entry]) -> list[_Entry]:
     for entry in entries:
         counts[entry.claim.actor] += 1
         numbered.append((counts[entry.claim.actor], entry))
-    return [entry for _, entry in sorted(numbered, key=lambda each: each[0])]
+    return [entry for _, entry in sorted(numbered, key=lambda pair: pair[0])]
 
 
 def _outcome(entry: _Entry) -> Outcome:

@@ -93,10 +93,10 @@ class DeferredAccesses:
             waiting = await self._pending(known)
             now_ms = self._chain.clock.wall_ms()  # Block time may stand still.
             if len(waiting) < TRANSACTION_ACCESSES_MAX and all(
-                each.repeats
+                access.repeats
                 and not self._lines.problem
-                and abs(now_ms - each.accessed_ms) < gather_ms
-                for each in map(_deferred, waiting)
+                and abs(now_ms - access.accessed_ms) < gather_ms
+                for access in map(_deferred, waiting)
             ):
                 return
             stuck = before == known

@@ -98,9 +98,11 @@ class Eraser(BlockConsumer):
             entry = await self._entry(erasure)
             if entry is not None and entry.status == "erased":
                 await self._erase(erasure, entry)
-        steps = (each.action for each in block.actions if isinstance(each.action, RecordMove))
+        steps = (
+            followed.action for followed in block.actions if isinstance(followed.action, RecordMove)
+        )
         state = decoded(self._chain.state)
-        moved = [each for each in steps if each.access and is_record_erased(state, each.record)]
+        moved = [move for move in steps if move.access and is_record_erased(state, move.record)]
         if moved:
             # Wait for the index, or a feed could register a moved Patient's number again.
             with suppress(Busy):
@@ -163,6 +165,8 @@ def approved_erasures(block: FollowedBlock) -> list[bytes]:
     """Returns the IDs of the erasures that `block` approves or continues."""
     return list(
         dict.fromkeys(
-            each.action.erasure for each in block.actions if isinstance(each.action, ErasureApprove)
+            followed.action.erasure
+            for followed in block.actions
+            if isinstance(followed.action, ErasureApprove)
         )
     )

@@ -166,35 +166,37 @@ class Permissions:
         if self._requester.consent is None:
             return only
         ids = person_of(self._state, owner_of(self._requester.consent)).ids
-        groups = (group for each in ids for group in self.groups(each))
+        groups = (group for patient_id in ids for group in self.groups(patient_id))
         keys = (
-            GroupKey(it.owner, it.category, it.author)
-            for it in groups
-            if it.permit or it.per_record
+            GroupKey(group.owner, group.category, group.author)
+            for group in groups
+            if group.permit or group.per_record
         )
-        return {each for each in keys if only is None or each in only}
+        return {key for key in keys if only is None or key in only}
 
     def covers_whole_record(self, patient: bytes) -> bool:
         """Returns whether consents let the requester read all current and future records of
         `patient`, from any author and in every category except the restricted one."""
         named = {
             category
-            for each in person_of(self._state, patient).covering(patient)
-            for entry in self._consents(each)
-            for category in counterparts(self._state, entry.categories, each, patient)
+            for covering_id in person_of(self._state, patient).covering(patient)
+            for entry in self._consents(covering_id)
+            for category in counterparts(self._state, entry.categories, covering_id, patient)
         }
         decisions = (
             self._decide(Target(patient, category, _ANY, None, None))
             for category in {_ANY, *named} - {restricted_category(patient)}
         )
-        return all(each.permit or each.why == "scope.erased" for each in decisions)
+        return all(decision.permit or decision.why == "scope.erased" for decision in decisions)
 
     def covers_usual_categories(self, patient: bytes) -> bool:
         """Returns whether the requester may read whatever their own organization writes in the
         general category and the emergency summary of `patient`."""
         entry, author = queries.principal(self._state, patient), organization_owner(self._member)
         usual = (entry.general if entry else None) or _ANY, emergency_summary(patient)
-        return all(self._decide(Target(patient, it, author, None, None)).permit for it in usual)
+        return all(
+            self._decide(Target(patient, category, author, None, None)).permit for category in usual
+        )
 
     def check_all_own(self, patient: bytes) -> None:
         """Raises `Denied` or `Erased` unless the requester may read whatever their own organization
@@ -218,9 +220,9 @@ class Permissions:
         if len(person_of(self._state, patient).ids) == 1:
             return False
         return any(
-            self._denial(Target(patient, each.category, each.author, None, None)) is None
-            for each in self.groups(patient)
-            if not each.permit and each.category != restricted_category(patient)
+            self._denial(Target(patient, group.category, group.author, None, None)) is None
+            for group in self.groups(patient)
+            if not group.permit and group.category != restricted_category(patient)
         )
 
     def has_emergency(self, patient: bytes) -> bool:
@@ -273,7 +275,7 @@ class Permissions:
         decision = self._decide(target)
         if not self._is_approved(target):
             return Group(owner, category, author, decision, per_record=False)
-        denied_in_part = any(each.specificity.data_period for each in decision.considered)
+        denied_in_part = any(consent.specificity.data_period for consent in decision.considered)
         per_record = not decision.permit and (denied_in_part or self._has_data_period(target))
         return Group(owner, category, author, decision, per_record)
 
@@ -281,7 +283,9 @@ class Permissions:
         """Returns whether the patient in `target` has given the requester an unrevoked consent that
         is limited to the records written in some period."""
         consents = self._consents(*self._governors(target.patient, target.author))
-        return any(each.effect == "permit" and each.data_period is not None for each in consents)
+        return any(
+            consent.effect == "permit" and consent.data_period is not None for consent in consents
+        )
 
     def _consents(self, *patients: bytes) -> Iterator[ConsentEntry]:
         """Yields the consents of `patients` to the requester or their organization that the ledger
@@ -369,7 +373,11 @@ class Permissions:
         keyed by (category, author). Raises `Unknown` or `Erased` if `owner` is unknown or erased,
         and `Denied` if there are records but none is permitted."""
         groups = self.groups(owner)
-        readable = {(it.category, it.author): it for it in groups if it.permit or it.per_record}
+        readable = {
+            (group.category, group.author): group
+            for group in groups
+            if group.permit or group.per_record
+        }
         if groups and not readable:
             raise _error_for_groups(groups)
         return readable
@@ -382,7 +390,7 @@ class Permissions:
         records = (
             RECORD.scan(self._state, owner)
             if among is None
-            else ((each, queries.record(self._state, each)) for each in among)
+            else ((record, queries.record(self._state, record)) for record in among)
         )
         for record, entry in records:
             if entry is None or entry.content is None:
@@ -417,10 +425,10 @@ class Permissions:
         """Returns whether an active consent that governs `patient` permits the requester and
         explicitly lists their purpose of use."""
         return any(
-            each.effect == "permit"
-            and self._requester.purpose in each.purposes
-            and each.is_active(self._at_ms)
-            for each in self._consents(*self._governors(patient))
+            consent.effect == "permit"
+            and self._requester.purpose in consent.purposes
+            and consent.is_active(self._at_ms)
+            for consent in self._consents(*self._governors(patient))
         )
 
     def widened_ms(self, patient: bytes) -> int:
@@ -430,20 +438,23 @@ class Permissions:
         times, grantees = [-1], (self._actor.principal, organization_owner(self._member))
         person = person_of(self._state, patient)
         times += [
-            at for it in person.authorities(patient) for at in (it.from_ms, it.others_ms) if at
+            at
+            for authority in person.authorities(patient)
+            for at in (authority.from_ms, authority.others_ms)
+            if at
         ]
         for _, _, change in identity_changes(self._state, patient, limit=None):
             if change.status == "completed" and change.ended_ms is not None:
                 times.append(change.ended_ms)
         for owner, grantee in product(person.covering(patient), grantees):
-            for _, each in CONSENT.scan(self._state, owner + grantee):
-                if self._requester.purpose not in each.covered_purposes:
+            for _, consent in CONSENT.scan(self._state, owner + grantee):
+                if self._requester.purpose not in consent.covered_purposes:
                     continue
-                if each.effect == "deny":
-                    times += filter(None, (each.revoked_ms, each.valid_until_ms))
-                elif each.is_active(self._at_ms):
-                    times.append(max(each.granted_ms, each.valid_from_ms))
-        return max(each for each in times if each <= self._at_ms)
+                if consent.effect == "deny":
+                    times += filter(None, (consent.revoked_ms, consent.valid_until_ms))
+                elif consent.is_active(self._at_ms):
+                    times.append(max(consent.granted_ms, consent.valid_from_ms))
+        return max(time_ms for time_ms in times if time_ms <= self._at_ms)
 
     def export_plan(self, record: bytes, version: int) -> ReadPlan | None:
         """Authorizes reading `version` of `record` in a bulk export. Returns None if it is denied.
@@ -484,8 +495,8 @@ class Permissions:
     def _permits_export(self, decision: Decision | None) -> bool:
         if decision is None:
             return True
-        standing = takewhile(lambda each: each.effect == "permit", decision.considered)
-        is_named = any(each.specificity.purpose for each in standing)
+        standing = takewhile(lambda consent: consent.effect == "permit", decision.considered)
+        is_named = any(consent.specificity.purpose for consent in standing)
         return is_named and self._requester.purpose not in TREATMENT
 
     # Decisions.
@@ -552,9 +563,9 @@ def _cited(decision: Decision | None) -> Basis | None:
 def _error_for_groups(groups: Collection[Group]) -> ReadError:
     """Returns the error to raise when a read is denied for all `groups` of a patient's records. It
     prefers a denial that involved consents, which tells the reader the most."""
-    usual = [each for each in groups if each.category != restricted_category(each.owner)]
-    decisions = [each.decision for each in usual or groups if each.decision is not None]
-    decisions.sort(key=lambda each: (each.why == "scope.erased", -len(each.considered)))
+    usual = [group for group in groups if group.category != restricted_category(group.owner)]
+    decisions = [group.decision for group in usual or groups if group.decision is not None]
+    decisions.sort(key=lambda decision: (decision.why == "scope.erased", -len(decision.considered)))
     return _error_for(decisions[0])
 
 

@@ -56,16 +56,16 @@ def named_staff(state: DecodedState, member: str, patient: bytes) -> list[bytes]
     """Returns the staff of `member` whom an active consent of `patient` names individually. Raises
     `OverflowError` if the patient's consents have too many different grantees."""
     grantees: dict[bytes, None] = {}
-    for each in person_of(state, patient).covering(patient):
-        prefix = ACTIVE_CONSENTS.key(each, b"")
+    for covering_id in person_of(state, patient).covering(patient):
+        prefix = ACTIVE_CONSENTS.key(covering_id, b"")
         for key, _ in state.scan(prefix):
             grantees[key.removeprefix(prefix)] = None
             if len(grantees) > GRANTEES_MAX:
                 raise OverflowError("a patient's consents name too many different readers")
     return [
-        each
-        for each in grantees
-        if (entry := queries.principal(state, each)) is not None and entry.organization == member
+        grantee
+        for grantee in grantees
+        if (entry := queries.principal(state, grantee)) is not None and entry.organization == member
     ]
 
 
@@ -85,22 +85,26 @@ class PermittedPeriods:
         groups: Collection[GroupKey],
         at_ms: int,
     ) -> None:
-        (patient,) = {each.owner for each in groups}
+        (patient,) = {group.owner for group in groups}
         self._state, self._actor, self._at_ms = state, Actor(reader, member), at_ms
         own = organization_owner(member)
         consents = list(_consents(state, patient, (reader, own)))
-        changes = [each.valid_from_ms for each in consents]
-        changes += [each.valid_until_ms or END_MS for each in consents]
+        changes = [consent.valid_from_ms for consent in consents]
+        changes += [consent.valid_until_ms or END_MS for consent in consents]
         person = person_of(state, patient)
-        changes += [at for it in person.authorities(patient) for at in (it.from_ms, it.others_ms)]
-        named = {category for each in consents for category in each.categories}
+        changes += [
+            at
+            for authority in person.authorities(patient)
+            for at in (authority.from_ms, authority.others_ms)
+        ]
+        named = {category for consent in consents for category in consent.categories}
         named.update(derived_categories(patient).values())
         for _, emergency in latest_emergencies(state, patient, member):
             changes += (emergency.opened_ms, emergency.ends_ms)
             named.update(emergency.categories)
         for linked in person.covering(patient):
             named.update(counterparts(state, tuple(named), linked, patient))
-        self.until_ms = min([END_MS, *(each for each in changes if each > at_ms)])
+        self.until_ms = min([END_MS, *(change_ms for change_ms in changes if change_ms > at_ms)])
         self._ends = _ends(consents, at_ms)
         self._denial_ends = _ends([entry for entry in consents if entry.effect == "deny"], at_ms)
         # Categories that no consent or emergency names share a decision, as do all other authors
@@ -177,9 +181,9 @@ def _ends(consents: Collection[ConsentEntry], at_ms: int) -> list[int]:
 def _consents(
     state: DecodedState, patient: bytes, grantees: Collection[bytes]
 ) -> Iterator[ConsentEntry]:
-    for each in person_of(state, patient).covering(patient):
+    for covering_id in person_of(state, patient).covering(patient):
         for grantee in grantees:
-            listed = ACTIVE_CONSENTS.get(state, each, grantee)
+            listed = ACTIVE_CONSENTS.get(state, covering_id, grantee)
             for consent in () if listed is None else listed.consents:
                 entry = CONSENT.get(state, consent)
                 assert entry is not None, "an indexed consent is missing from the state"

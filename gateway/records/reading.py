@@ -208,12 +208,14 @@ class AuditedReader:
         logged = await self._log(
             requester,
             owners,
-            lambda permissions: limit([_plan_or_error(permissions, *it) for it in wanted]),
+            lambda permissions: limit(
+                [_plan_or_error(permissions, *version) for version in wanted]
+            ),
             may_repeat=not to_move and await self._may_repeat(requester, owners),
         )
         outcomes = await self._open(requester, logged, list, is_limited=not to_move)
         found = dict(zip(wanted, outcomes, strict=True))
-        return tuple(found[each] for each in versions)
+        return tuple(found[version] for version in versions)
 
     async def open_version(self, requester: Requester, record: bytes, version: int) -> Opened:
         """Logs an access and decrypts one version of `record`. Raises `ReadError`."""
@@ -257,12 +259,12 @@ class AuditedReader:
 
         def plan(permissions: Permissions) -> list[ReadPlan | ReadError]:
             plans = permissions.plans_of(owner, only)
-            records.extend(each.record for each in plans)
+            records.extend(plan.record for plan in plans)
             rest = [] if only is None else covering(permissions, owner)
             planned = set(records)
             return [
                 *self._fit(requester, plans),
-                *(it for it in rest if it.record not in planned),
+                *(line for line in rest if line.record not in planned),
             ]
 
         is_current = await self._may_repeat(requester, [owner])
@@ -277,7 +279,10 @@ class AuditedReader:
         """Logs a privacy officer's lookup of `patients`, and decrypts `records`, which must be this
         organization's Patients for them. The caller may disclose only what identifies a person.
         Raises `Rejected`, `NoQuorum` or a `ReadError`."""
-        claims = [AccessClaim(it, officer.principal, officer.purpose, "lookup") for it in patients]
+        claims = [
+            AccessClaim(patient, officer.principal, officer.purpose, "lookup")
+            for patient in patients
+        ]
         for outcome in await self.access_logger.log(claims):
             if isinstance(outcome, Rejected):
                 raise outcome
@@ -292,7 +297,7 @@ class AuditedReader:
             )
 
         reads = await self._evaluate(
-            officer, lambda now: [permitted(now.state, it) for it in records]
+            officer, lambda now: [permitted(now.state, record) for record in records]
         )
         return await self._open(officer, reads, _all_opened)
 
@@ -318,7 +323,7 @@ class AuditedReader:
             for patient in patients:
                 with suppress(Denied, Erased, Unknown):
                     plans += self._within_reach(permissions, patient, covering)
-            for claim, covered in _claims(requester, [each for each in plans if each.basis]):
+            for claim, covered in _claims(requester, [plan for plan in plans if plan.basis]):
                 groups.update(map(_group_of, covered))
                 if not is_current or not self._is_recent(claim):
                     due.extend(covered)
@@ -326,12 +331,12 @@ class AuditedReader:
 
         logged = await self._log(requester, patients, plan, may_repeat=is_current)
         failed: dict[ReadPlan, ReadError] = {}
-        for outcome, each in zip(logged, due, strict=True):
+        for outcome, covered_plans in zip(logged, due, strict=True):
             if isinstance(outcome, ReadError):
-                failed[each] = outcome
-            elif each.whole_group and not outcome.plan.whole_group:
-                failed[each] = _unsettled()
-        errors = {each.record: error for each, error in failed.items()}
+                failed[covered_plans] = outcome
+            elif covered_plans.whole_group and not outcome.plan.whole_group:
+                failed[covered_plans] = _unsettled()
+        errors = {plan.record: error for plan, error in failed.items()}
         return frozenset(groups - set(map(_group_of, failed))), errors
 
     def _within_reach(
@@ -357,20 +362,20 @@ class AuditedReader:
 
         def plan(permissions: Permissions) -> list[ReadPlan]:
             selected.extend(select(permissions))
-            return [each for each, _ in selected]
+            return [record for record, _ in selected]
 
         outcomes = await self._log(requester, (), plan, may_repeat=False)
         listed, failed = [], {}
-        for outcome, (each, version) in zip(outcomes, selected, strict=True):
+        for outcome, (record, version) in zip(outcomes, selected, strict=True):
             if isinstance(outcome, _Permitted) and outcome.logged is not None:
-                listed.append(Listed(each.record, version, outcome.logged.access))
+                listed.append(Listed(record.record, version, outcome.logged.access))
             elif isinstance(outcome, _Permitted | Unavailable):
                 error = (
                     outcome
                     if isinstance(outcome, Unavailable)
                     else self._chain.unanswered("log the access")
                 )
-                failed[Listed(each.record, version, b"")] = error
+                failed[Listed(record.record, version, b"")] = error
         return listed, failed
 
     async def reopen(
@@ -389,11 +394,13 @@ class AuditedReader:
         """
 
         def decide(permissions: Permissions) -> list[ReadPlan | None]:
-            owners = {owner_of(each.record) for each in listed[:PAGE]}
-            included = {each for each in owners if includes(permissions, each)}
+            owners = {owner_of(line.record) for line in listed[:PAGE]}
+            included = {owner for owner in owners if includes(permissions, owner)}
             return [
-                _plan_under(permissions, requester, it) if owner_of(it.record) in included else None
-                for it in listed[:PAGE]
+                _plan_under(permissions, requester, line)
+                if owner_of(line.record) in included
+                else None
+                for line in listed[:PAGE]
             ]
 
         def first_chunk() -> dict[Listed, ReadPlan | None]:
@@ -464,9 +471,11 @@ class AuditedReader:
         *,
         is_limited: bool = True,
     ) -> T:
-        hashes = ciphertexts(each.plan.entry for each in logged if isinstance(each, _Permitted))
+        hashes = ciphertexts(read.plan.entry for read in logged if isinstance(read, _Permitted))
         contents = await self._chain.obtain(hashes, required=False)
-        wanted = [_wanted(it) for it in logged if isinstance(it, _Permitted) and it.key is None]
+        wanted = [
+            _wanted(read) for read in logged if isinstance(read, _Permitted) and read.key is None
+        ]
 
         @cache
         def hides_display(owner: bytes, author: bytes, record: bytes) -> bool:
@@ -476,17 +485,17 @@ class AuditedReader:
                 return permissions.hides_display(record)
 
         def finish(keys: Mapping[CategoryName, CategoryKey | ReadError]) -> T:
-            plans = [it.plan if isinstance(it, _Permitted) else it for it in logged]
+            plans = [read.plan if isinstance(read, _Permitted) else read for read in logged]
             # The plan did not know the true size of content that this node did not have yet.
             limited = self._fit(requester, plans) if is_limited else plans
             pairs = zip(logged, limited, strict=True)
-            fitting = [plan if isinstance(plan, TooLarge) else it for it, plan in pairs]
+            fitting = [plan if isinstance(plan, TooLarge) else read for read, plan in pairs]
             decrypt = partial(self._decrypt, contents, keys, hides_display)
-            return use([it if isinstance(it, ReadError) else decrypt(it) for it in fitting])
+            return use([read if isinstance(read, ReadError) else decrypt(read) for read in fitting])
 
         def finish_if_possible() -> list[T]:
-            keys = self._awaited_keys.at_hand(each.name for each in wanted)
-            return [finish(keys)] if all(each.name in keys for each in wanted) else []
+            keys = self._awaited_keys.at_hand(key.name for key in wanted)
+            return [finish(keys)] if all(key.name in keys for key in wanted) else []
 
         with contents.reading():
             if finished := await self._chain.in_thread(finish_if_possible):
@@ -562,27 +571,36 @@ class AuditedReader:
 
         def decide(permissions: Permissions) -> list[ReadPlan | _Permitted | ReadError]:
             plans = self._without_locked(planner(permissions))
-            valid = [each for each in plans if isinstance(each, ReadPlan)]
-            settled = {each: _Permitted(each, None) for each in valid if each.basis is None}
+            valid = [plan for plan in plans if isinstance(plan, ReadPlan)]
+            settled = {plan: _Permitted(plan, None) for plan in valid if plan.basis is None}
             if may_repeat:
                 settled |= self._repeat(
-                    requester, [each for each in valid if each.basis], is_continued=is_continued
+                    requester, [plan for plan in valid if plan.basis], is_continued=is_continued
                 )
-            return [settled.get(it, it) if isinstance(it, ReadPlan) else it for it in plans]
+            return [
+                settled.get(plan, plan) if isinstance(plan, ReadPlan) else plan for plan in plans
+            ]
 
         outcomes = await self._evaluate(requester, decide)
         for _ in range(TRIES_MAX):
-            open_plans = [each for each in outcomes if isinstance(each, ReadPlan)]
+            open_plans = [outcome for outcome in outcomes if isinstance(outcome, ReadPlan)]
             if not open_plans:
                 break
             settled = await self._log_once(requester, open_plans)
             again = [plan for plan in open_plans if plan not in settled]
             settled |= zip(again, await self._replan(requester, again), strict=True)
-            outcomes = [settled[each] if isinstance(each, ReadPlan) else each for each in outcomes]
+            outcomes = [
+                settled[outcome] if isinstance(outcome, ReadPlan) else outcome
+                for outcome in outcomes
+            ]
         self._remember(
             requester,
             owners,
-            [it for it in outcomes if isinstance(it, _Permitted) and it.plan.basis],
+            [
+                outcome
+                for outcome in outcomes
+                if isinstance(outcome, _Permitted) and outcome.plan.basis
+            ],
         )
         return [_unsettled() if isinstance(outcome, ReadPlan) else outcome for outcome in outcomes]
 
@@ -601,9 +619,11 @@ class AuditedReader:
         read records of one of `owners`, and this node is up to date. Call it before checking
         permissions, so that the check sees every revocation committed before the request."""
         since_ms = self._chain.clock.wall_ms() - REPEAT_MS
-        found = (self._recent.get(requester.principal, (it, requester.purpose)) for it in owners)
+        found = (
+            self._recent.get(requester.principal, (owner, requester.purpose)) for owner in owners
+        )
         # A first read needs no confirmation, because the ledger decides it.
-        is_recent = any(each is not None and each.logged_ms > since_ms for each in found)
+        is_recent = any(recent is not None and recent.logged_ms > since_ms for recent in found)
         return is_recent and await self._chain.confirm_current()
 
     def _remember(
@@ -612,9 +632,9 @@ class AuditedReader:
         now_ms, reader = self._chain.clock.wall_ms(), requester.principal
         for owner in owners if reads else ():
             self._recent.put(reader, (owner, requester.purpose), _Recent(now_ms, None))
-        for claim, _ in _claims(requester, [each.plan for each in reads]):
+        for claim, _ in _claims(requester, [read.plan for read in reads]):
             self._recent.put(reader, _digest(claim), _Recent(now_ms, None))
-        for group, logged in {_group_of(each.plan): each.logged for each in reads}.items():
+        for group, logged in {_group_of(read.plan): read.logged for read in reads}.items():
             self._recent.put(reader, (group, requester.purpose), _Recent(now_ms, logged))
 
     def _repeat(
@@ -636,13 +656,15 @@ class AuditedReader:
         repeated: dict[ReadPlan, _Permitted] = {}
         for (first, _), group in groups.items():
             contents = repeatable(state, first.access, actor, _claim(requester, group), at_ms)
-            covered = [it for it in group if AccessedContent(it.category, it.author) in contents]
+            covered = [
+                plan for plan in group if AccessedContent(plan.category, plan.author) in contents
+            ]
             keys = self._awaited_keys.at_hand(map(_key_name, covered))
-            ready = [each for each in covered if _key_name(each) in keys]
+            ready = [plan for plan in covered if _key_name(plan) in keys]
             due = self._not_covered(requester, ready, first) if is_continued else ready
             claims = [claim for claim, _ in _claims(requester, due)]
             if not claims or self._write_lines(claims, at_ms, first.access) is None:
-                repeated |= {it: _Permitted(it, first, keys[_key_name(it)]) for it in ready}
+                repeated |= {plan: _Permitted(plan, first, keys[_key_name(plan)]) for plan in ready}
         return repeated
 
     def _not_covered(
@@ -653,14 +675,16 @@ class AuditedReader:
         and a recent entry covers all records with its category and author."""
         header = self._chain.header(first.height)
         since_ms = header.timestamp_ms if header else 0
-        whole = [replace(each, whole_group=True) for each in plans]
+        whole = [replace(plan, whole_group=True) for plan in plans]
         covered = {
             _group_of(part[0])
             for claim, part in _claims(requester, whole)
             if self._is_recent(claim)
         }
         return [
-            it for it in plans if _group_of(it) not in covered or it.entry.timestamp_ms >= since_ms
+            plan
+            for plan in plans
+            if _group_of(plan) not in covered or plan.entry.timestamp_ms >= since_ms
         ]
 
     def _is_recent(self, claim: AccessClaim) -> bool:
@@ -696,7 +720,9 @@ class AuditedReader:
     ) -> list[ReadPlan | ReadError]:
         if not plans:
             return []
-        return await self._evaluate(requester, lambda it: [_again(it, plan) for plan in plans])
+        return await self._evaluate(
+            requester, lambda permissions: [_again(permissions, plan) for plan in plans]
+        )
 
     async def _defer(
         self, claims: Sequence[tuple[AccessClaim, Sequence[ReadPlan]]]
@@ -716,7 +742,7 @@ class AuditedReader:
         if not lines:
             return settled
         error = await self._chain.in_thread(
-            lambda: self._write_lines([it for it, _ in lines], self._chain.next_block_ms())
+            lambda: self._write_lines([claim for claim, _ in lines], self._chain.next_block_ms())
         )
         for _, plans in lines:
             settled |= {plan: error or _Permitted(plan, None) for plan in plans}
@@ -731,7 +757,9 @@ class AuditedReader:
     ) -> Unavailable | None:
         # A later gateway wallet may have to send these IDs, so they do not have this one's tag.
         random, owner = self._chain.random, gateway_owner(self._chain.member)
-        actions = [action_of(it, new_case_id(it.patient, random(16), owner)) for it in claims]
+        actions = [
+            action_of(claim, new_case_id(claim.patient, random(16), owner)) for claim in claims
+        ]
         try:
             self._local_log.follow(self._committed_local_log())
             self._local_log.append(actions, accessed_ms, repeats)
@@ -794,8 +822,8 @@ def _again(permissions: Permissions, plan: ReadPlan) -> ReadPlan | ReadError:
     a whole category and author is still logged that way if all of those records are permitted."""
     if plan.whole_group and plan.version is None:
         with suppress(ReadError):
-            for each in permissions.plans_of(owner_of(plan.record), [plan.record]):
-                return each
+            for current in permissions.plans_of(owner_of(plan.record), [plan.record]):
+                return current
     return _plan_or_error(permissions, plan.record, plan.version)
 
 
@@ -861,8 +889,8 @@ def _access_ids(logged: Logged | None) -> tuple[bytes | None, bytes | None]:
 
 def _all_opened(outcomes: Sequence[_Outcome]) -> tuple[Opened, ...]:
     opened: list[Opened] = []
-    for each in outcomes:
-        if isinstance(each, ReadError):
-            raise each
-        opened.append(each)
+    for outcome in outcomes:
+        if isinstance(outcome, ReadError):
+            raise outcome
+        opened.append(outcome)
     return tuple(opened)

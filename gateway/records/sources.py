@@ -87,7 +87,9 @@ class Sources:
         if known is None and message is not None:
             content = message.sender.encode() + b"\n" + message.data
             current = self._chain.recipient.key
-            key = next(it for it in self._chain.wallet.organization_keys if it.public == current)
+            key = next(
+                held for held in self._chain.wallet.organization_keys if held.public == current
+            )
             builder.put_source(source, listed, content, _key(source, self._chain.member, key))
         else:
             builder.add(SourcePut(source, listed, None, None))
@@ -99,9 +101,9 @@ class Sources:
 
         def decrypt() -> bytes:
             chain = self._chain
-            for _, each in (*chain.wallet.keyring(), *Inheritance(chain).keyring()):
+            for _, key in (*chain.wallet.keyring(), *Inheritance(chain).keyring()):
                 with suppress(Unreadable):
-                    return contents.open_source(source, entry, _key(source, entry.author, each))
+                    return contents.open_source(source, entry, _key(source, entry.author, key))
             raise Unreadable("record.no_key")
 
         with contents.reading():
@@ -131,12 +133,12 @@ def sources_of(
         for patient in patients
         for source, entry in SOURCE.scan(state, patient + author)
     }
-    return dict(sorted(found.items(), key=lambda each: (each[1].stored_ms, each[0])))
+    return dict(sorted(found.items(), key=lambda pair: (pair[1].stored_ms, pair[0])))
 
 
 def files_of(state: DecodedState, records: Collection[bytes]) -> set[bytes]:
     """Returns the files that the stored `records` attach, if they have the same author."""
-    entries = (RECORD.get(state, each) for each in records)
+    entries = (RECORD.get(state, record) for record in records)
     return {
         file
         for entry in entries
@@ -150,7 +152,7 @@ def files_of(state: DecodedState, records: Collection[bytes]) -> set[bytes]:
 
 def is_kept(state: DecodedState, entry: SourceEntry) -> bool:
     """Returns whether a source has content that is neither erased nor due to be erased."""
-    is_outdated = entry.withdrawn or any(is_gone(state, each) for each in entry.records)
+    is_outdated = entry.withdrawn or any(is_gone(state, record) for record in entry.records)
     return _has_content(state, entry) and not is_outdated
 
 

@@ -114,9 +114,11 @@ def resolve_urls(context: Context, entries: Sequence[Entry]) -> list[Entry]:
     """Replaces client-assigned ids with ledger ids in the request URLs of bundle `entries`. A PUT
     that creates a resource has no ledger id yet, so its id becomes None. Blocking."""
     store, resolved, seen = context.store, [], set()
-    requests = (each.request for each in entries if each.request)
+    requests = (entry.request for entry in entries if entry.request)
     used = store.names.with_ids(
-        (it.type, it.id) for it in requests if it.id and is_client_id(it.id)
+        (request.type, request.id)
+        for request in requests
+        if request.id and is_client_id(request.id)
     )
     for entry in entries:
         request = entry.request
@@ -127,7 +129,7 @@ def resolve_urls(context: Context, entries: Sequence[Entry]) -> list[Entry]:
         if request is not None and request.id is not None and is_client_id(request.id):
             records = used.get((request.type, request.id), ())
             found = (
-                next((record_id(it) for it in records if is_current(store, it)), None)
+                next((record_id(record) for record in records if is_current(store, record)), None)
                 if request.method == "PUT"
                 else readable_id(context, request.type, request.id)
             )
@@ -152,11 +154,11 @@ def resolve_references(context: Context, entries: Sequence[Entry]) -> list[Entry
     """Replaces client-assigned ids with ledger ids in references to stored resources. Blocking."""
     base, look_up = context.caller.base, cache(partial(_target_id, context.store))
     inside = {
-        (each.resource["resourceType"], each.resource.get("id"))
-        for each in entries
-        if each.resource
+        (entry.resource["resourceType"], entry.resource.get("id"))
+        for entry in entries
+        if entry.resource
     }
-    urls = {each.full_url for each in entries}
+    urls = {entry.full_url for entry in entries}
 
     def target(text: str, use: Use, _: str) -> Target | None:
         local = relative(text, base) if use == "reference" else None
@@ -177,7 +179,7 @@ def resolve_references(context: Context, entries: Sequence[Entry]) -> list[Entry
         # Issues are ignored here, because the planner rewrites the resource again and reports them.
         return replace(entry, resource=rewrite(entry.resource, "", target)[0])
 
-    return [resolved(each) for each in entries]
+    return [resolved(entry) for entry in entries]
 
 
 def _target_id(store: ResourceStore, resource_type: str, fhir_id: str) -> str:
@@ -190,7 +192,7 @@ def _target_id(store: ResourceStore, resource_type: str, fhir_id: str) -> str:
     if alias is None or not is_current(store, alias):
         return fhir_id
     patients = store.persons.patients_of(owner_of(alias))
-    return min((record_id(each) for each, _ in patients), default=owner_of(alias).hex())
+    return min((record_id(record) for record, _ in patients), default=owner_of(alias).hex())
 
 
 def _is_from_elsewhere(entry: Entry, base: str) -> bool:

@@ -29,7 +29,9 @@ class ConditionalLock:
         Raises `Busy` after waiting too long."""
         async with awaiting_turn():
             await self._lock.acquire()
-            while earlier := [it for it, changed in self._aside.items() if changed & searched]:
+            while earlier := [
+                write for write, changed in self._aside.items() if changed & searched
+            ]:
                 self._lock.release()
                 await earlier[0].wait()
                 await self._lock.acquire()
@@ -49,7 +51,7 @@ class ConditionalLock:
 
 def searched_topics(conditions: Iterable[Lookup]) -> set[Topic]:
     """Returns topics that include every resource on which the `conditions` depend."""
-    return {topic for each in conditions for topic in _searched(each)}
+    return {topic for condition in conditions for topic in _searched(condition)}
 
 
 def _searched(condition: Lookup) -> list[Topic]:
@@ -57,21 +59,21 @@ def _searched(condition: Lookup) -> list[Topic]:
     if any("." in name or name.startswith(("_has", "_list")) for name, _ in pairs):
         return [EVERYTHING]
     for name, text in pairs:
-        values = [each.split("|", 1)[-1].strip().casefold() for each in text.split(",")]
+        values = [token.split("|", 1)[-1].strip().casefold() for token in text.split(",")]
         if name == "identifier" and "\\" not in text and all(values):
-            return [(condition.type, each) for each in values]
+            return [(condition.type, value) for value in values]
     return [(condition.type,)]
 
 
 def changed_topics(steps: Iterable[Step]) -> set[Topic]:
     """Returns every topic that includes a resource that the `steps` write."""
-    return {topic for each in steps for topic in _changed(each)}
+    return {topic for step in steps for topic in _changed(step)}
 
 
 def _changed(step: Step) -> Iterator[Topic]:
     yield from (EVERYTHING, (step.type,))
     # The search parameter also covers elements with other names, such as `masterIdentifier`.
     for element in (step.resource or {}).values():
-        for each in element if isinstance(element, list) else [element]:
-            if isinstance(each, dict) and isinstance(value := each.get("value"), str):
+        for identifier in element if isinstance(element, list) else [element]:
+            if isinstance(identifier, dict) and isinstance(value := identifier.get("value"), str):
                 yield step.type, value.strip().casefold()

@@ -55,10 +55,10 @@ async def match_entries(
 
     def ready() -> dict[Lookup, Lookup]:
         searches = {}
-        for each, source in conditions.items():
+        for condition, source in conditions.items():
             try:
-                if each not in found:
-                    searches[each] = with_ids(each, names, partial(target, source))
+                if condition not in found:
+                    searches[condition] = with_ids(condition, names, partial(target, source))
             except _Unresolved:
                 continue
         return searches
@@ -66,11 +66,13 @@ async def match_entries(
     for _ in range(DEPTH_MAX):
         searches = await context.in_thread(ready)
         matches = await match_conditions(context, list(searches.values()))
-        found |= {each: matches[search] for each, search in searches.items()}
+        found |= {condition: matches[search] for condition, search in searches.items()}
         if len(found) == len(conditions):
             return found
     text = f"the conditions name each other's entries in a circle, or more than {DEPTH_MAX} deep"
-    where = next(source.expression for each, source in conditions.items() if each not in found)
+    where = next(
+        source.expression for condition, source in conditions.items() if condition not in found
+    )
     fix = "use an identifier as the condition"
     raise problem(400, "bundle.circular_condition", text, where, fix=fix)
 
@@ -99,11 +101,14 @@ def with_ids(search: Lookup, names: EntryNames, target: Callable[[str], str | No
     pairs = decode_pairs(search.query)
 
     def resolved(value: str, types: set[str]) -> str:
-        typed = (f"{each}/{value}" for each in sorted(types & names.types.get(value, set())))
+        typed = (
+            f"{resource_type}/{value}"
+            for resource_type in sorted(types & names.types.get(value, set()))
+        )
         return next(filter(None, map(target, (value, *typed))), value)
 
     replaced = tuple(
-        (name, ",".join(resolved(each, types) for each in split(value, ",")))
+        (name, ",".join(resolved(operand, types) for operand in split(value, ",")))
         if (types := _target_types(search.type, name))
         else (name, value)
         for name, value in pairs
@@ -117,7 +122,7 @@ def _target_types(resource_type: str, name: str) -> set[str]:
     *chain, last = _LINK.split(name)
     stem, _, modifier = last.partition(":")
     types = (resource_type,) if resource_type in TYPES and not chain else TYPES
-    found = (find_parameter(each, stem) for each in types)
-    references = (each for each in found if each and each.kind == "reference")
-    targets = set[str]().union(*(each.targets or TYPES for each in references))
+    found = (find_parameter(resource_type, stem) for resource_type in types)
+    references = (parameter for parameter in found if parameter and parameter.kind == "reference")
+    targets = set[str]().union(*(parameter.targets or TYPES for parameter in references))
     return targets & {modifier} if modifier else targets

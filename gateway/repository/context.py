@@ -139,7 +139,7 @@ class OmittedRecords:
             fix = "have a clinician open them in the web app's inbox, or with medlock inbox show"
             entries = tuple(self.unstored)
             yield replace(_incomplete(text, fix, "http.query"), inbox_entries=entries)
-        causes = Counter(to_problem(each).issues[0] for each in self._errors.values())
+        causes = Counter(to_problem(error).issues[0] for error in self._errors.values())
         for cause, count in causes.items():
             text = f"at least {count} record(s) omitted: {cause.text}"
             yield replace(_incomplete(text, cause.fix, "http.request"), members=cause.members)

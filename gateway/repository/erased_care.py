@@ -51,8 +51,8 @@ def identifiers_of(resource: Resource) -> list[Identifier]:
     """Returns the names that `resource` has within its person."""
     kind = str(resource["resourceType"])
     tokens = (
-        identifier_token(kind, str(each.get("system", "")), str(each.get("value", "")))
-        for _, each in objects_at(resource, ("identifier", "masterIdentifier"))
+        identifier_token(kind, str(identifier.get("system", "")), str(identifier.get("value", "")))
+        for _, identifier in objects_at(resource, ("identifier", "masterIdentifier"))
     )
     return identifiers(kind, filter(None, tokens))
 
@@ -81,9 +81,11 @@ class ErasedCare:
         self._names, self._zone = store.names, store.time_zone
         self._state = state = decoded(store.chain.state)
         ids = () if patient is None else person_of(state, patient).merged(patient)
-        self._with_erasures = [each for each in ids if ERASURE.page(state, each, 1)]
-        stored = dict(it for each in ids for it in store.persons.patients_of(each))
-        people = [person for each in sent if (person := demographics_of(each, 0))]
+        self._with_erasures = [
+            patient_id for patient_id in ids if ERASURE.page(state, patient_id, 1)
+        ]
+        stored = dict(pair for patient_id in ids for pair in store.persons.patients_of(patient_id))
+        people = [person for resource in sent if (person := demographics_of(resource, 0))]
         if people:
             self._check_forgotten(stored)
         numbers = store.names.numbers([*stored.values(), *people])
@@ -95,32 +97,38 @@ class ErasedCare:
     def among(self, new: Mapping[K, Resource], *, by_date: bool = True) -> dict[K, ErasedName]:
         """Returns those of the `new` resources, which one write creates, that are erased care. They
         have an erased name or, with `by_date`, date from before the person's erasure."""
-        named = {key: identifiers_of(each) for key, each in new.items()}
-        erased = self.names([name for each in named.values() for name in each])
+        named = {key: identifiers_of(resource) for key, resource in new.items()}
+        erased = self.names([name for identifiers in named.values() for name in identifiers])
         found = {
             key: erased[name]
             for key, names in named.items()
             for name in names
             if name in erased and not self._is_later_report(new[key], name, erased[name])
         }
-        visits = {key: it for key, it in new.items() if it["resourceType"] == "Encounter"}
+        visits = {
+            key: resource
+            for key, resource in new.items()
+            if resource["resourceType"] == "Encounter"
+        }
         for key, erasure in list(found.items()):
             is_standing = new[key]["resourceType"] in _STANDING and erasure.extent != Extent.RECORD
-            others = (it for visit, it in visits.items() if visit not in found)
-            if is_standing and any(self._is_past(it, erasure) is not True for it in others):
+            others = (encounter for visit, encounter in visits.items() if visit not in found)
+            if is_standing and any(
+                self._is_past(encounter, erasure) is not True for encounter in others
+            ):
                 del found[key]
         if by_date and self.erasure is not None:
             have_ended = bool(visits) and all(map(self.is_past, visits.values()))
-            for key, each in new.items():
-                if self.is_past(each) or (have_ended and not self.is_dated_later(each)):
+            for key, resource in new.items():
+                if self.is_past(resource) or (have_ended and not self.is_dated_later(resource)):
                     found[key] = self.erasure
         return found
 
     def names(self, names: Sequence[Identifier]) -> dict[Identifier, ErasedName]:
         """Returns the erasure of each of `names` that has one."""
         # The index is read first, because an erasure moves a name from there to the erased ones.
-        for each in names:
-            self._check_forgotten(self._names.with_identifier(each, self._with_erasures))
+        for name in names:
+            self._check_forgotten(self._names.with_identifier(name, self._with_erasures))
         return self._names.erased_identifiers(names, self._person)
 
     def is_past(self, resource: Resource) -> bool:
@@ -133,16 +141,24 @@ class ErasedCare:
 
     def _is_past(self, resource: Resource, erasure: ErasedName) -> bool | None:
         """Returns whether `resource` precedes the day of `erasure`, or None if it does not say."""
-        extensions = [it for _, it in objects_at(resource, ("extension",))]
-        events = [it.get("valueInstant") for it in extensions if it.get("url") == EVENT_TIME]
+        extensions = [extension for _, extension in objects_at(resource, ("extension",))]
+        events = [
+            extension.get("valueInstant")
+            for extension in extensions
+            if extension.get("url") == EVENT_TIME
+        ]
         # A recent message proves nothing, because routine updates repeat old facts.
         if any(_precede(events, erasure, self._zone)):
             return True
-        periods = [it for _, it in objects_at(resource, _PERIODS)]
-        if not all(_precede([it.get("start") for it in periods], erasure, self._zone)):
+        periods = [period for _, period in objects_at(resource, _PERIODS)]
+        if not all(_precede([period.get("start") for period in periods], erasure, self._zone)):
             return False
-        times = [*map(resource.get, _TIMES), *(it.get("end") for it in periods)]
-        times += [it.get("valueDate") for it in extensions if it.get("url") == RETURNED]
+        times = [*map(resource.get, _TIMES), *(period.get("end") for period in periods)]
+        times += [
+            extension.get("valueDate")
+            for extension in extensions
+            if extension.get("url") == RETURNED
+        ]
         is_past = min(_precede(times, erasure, self._zone), default=None)
         # A message about a new visit lists an allergy with the date on which it was first found.
         return None if is_past and events and resource["resourceType"] in _STANDING else is_past
@@ -152,11 +168,11 @@ class ErasedCare:
         return reported is not None and not self.names([name._replace(reported=reported)])
 
     def _check_forgotten(self, indexed: Iterable[bytes]) -> None:
-        if any(is_erased_record(self._state, each) for each in indexed):
+        if any(is_erased_record(self._state, record) for record in indexed):
             raise Busy("gateway.behind", "the gateway is still erasing these records")
 
 
 def _precede(times: Iterable[object], erasure: ErasedName, zone: tzinfo) -> list[bool]:
     """Returns for each FHIR date among `times` whether it ends before the day of `erasure`."""
-    ranges = (parse_date(each, zone) for each in times if isinstance(each, str))
-    return [each.high <= erasure.day * DAY_MS for each in ranges if each is not None]
+    ranges = (parse_date(time, zone) for time in times if isinstance(time, str))
+    return [span.high <= erasure.day * DAY_MS for span in ranges if span is not None]

@@ -53,7 +53,7 @@ def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one branch p
             return unknown()
         case Locked():
             members = [("awaited-member", error.member)] if error.member else []
-            members += [("awaited-custodian", each) for each in error.custodians]
+            members += [("awaited-custodian", custodian) for custodian in error.custodians]
             return _of_problem(problems.of(error), "request", *members)
         case ReadError() if error.kind is not Kind.UNAVAILABLE:
             return _of_problem(problems.of(error), "id")
@@ -81,12 +81,12 @@ def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
     considered = tuple(
         Issue(
             "suppressed",
-            f"consent.{each.effect}",
+            f"consent.{considered.effect}",
             "this active consent was considered in the access decision",
-            (f"Consent/{consent_id(each.consent)}",),
+            (f"Consent/{consent_id(considered.consent)}",),
             severity="information",
         )
-        for each in decision.considered[:_CONSIDERED_MAX]
+        for considered in decision.considered[:_CONSIDERED_MAX]
     )
     return FhirProblem(error.status, *error.issues, *considered, headers=error.headers)
 
@@ -109,10 +109,10 @@ def _place(field: str) -> str:
 
 
 def _with_expression(error: FhirProblem) -> FhirProblem:
-    if all(each.expression for each in error.issues):
+    if all(issue.expression for issue in error.issues):
         return error
     issues = (
-        each if each.expression else replace(each, expression=("http.body",))
-        for each in error.issues
+        issue if issue.expression else replace(issue, expression=("http.body",))
+        for issue in error.issues
     )
     return FhirProblem(error.status, *issues, headers=error.headers)

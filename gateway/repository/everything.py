@@ -122,7 +122,7 @@ async def _page(context: Context, parameters: _Parameters, position: Position | 
         read = await read_page(context, found.matches, opened, is_continued=True)
         if read is not None:
             context.omitted.changed = found.changed
-            page = tuple(each for each in found.matches if each in read)
+            page = tuple(record for record in found.matches if record in read)
             if not page:
                 context.omitted.check_empty_list()
             return _Page(page, read, found.at_least, found.next, is_whole)
@@ -143,16 +143,18 @@ async def open_patient(context: Context, patient: bytes, count: int) -> dict[byt
     persons = await context.pseudonyms([patient])
     opened: list[Opened] = []
     denied: list[Denied | Erased] = []
-    for each in persons:
+    for patient_id in persons:
         try:
-            only = await context.in_search_thread(partial(needed, each))
-            outcomes = await reader.open_groups(context.requester, each, only, covering)
-            rest = {it for it, outcome in outcomes.items() if isinstance(outcome, TooLarge)}
-            fitting = ((it, outcome) for it, outcome in outcomes.items() if it not in rest)
+            only = await context.in_search_thread(partial(needed, patient_id))
+            outcomes = await reader.open_groups(context.requester, patient_id, only, covering)
+            rest = {record for record, outcome in outcomes.items() if isinstance(outcome, TooLarge)}
+            fitting = (
+                (record, outcome) for record, outcome in outcomes.items() if record not in rest
+            )
             opened += context.omitted.keep_opened(fitting).values()
             if rest:  # One read has a size limit, but later pages need every record in the index.
-                missing = await context.in_search_thread(partial(context.missing, each))
-                await open_and_index(context, [it for it in missing if it in rest])
+                missing = await context.in_search_thread(partial(context.missing, patient_id))
+                await open_and_index(context, [record for record in missing if record in rest])
         except Unknown:
             raise unknown() from None
         except (Denied, Erased) as error:
@@ -161,7 +163,7 @@ async def open_patient(context: Context, patient: bytes, count: int) -> dict[byt
         # A person counts as erased only if all of their pseudonyms are.
         raise next((error for error in denied if isinstance(error, Denied)), denied[0])
     await index_opened(context, opened)
-    return {each.record: each for each in opened}
+    return {stored.record: stored for stored in opened}
 
 
 def _records(
@@ -176,7 +178,7 @@ def _records(
         wanted = Compartment(owners, parameters.since_ms, parameters.types, outside, may_read)
         is_whole = all(map(view.permissions.covers_whole_record, owners))
         found = view.compartment(wanted, parameters.count, position)
-        entries = [queries.record(view.state, each) for each in found.matches]
+        entries = [queries.record(view.state, record) for record in found.matches]
         count = context.store.reader.count_fitting(entries)
         if count < len(entries):
             found = view.compartment(wanted, count, position)
@@ -186,11 +188,14 @@ def _records(
 def _outside(context: Context, parameters: _Parameters) -> Iterator[tuple[str, Criterion]]:
     """Yields (resource type, search criterion) pairs that match the resources to exclude from
     `$everything`, because their clinical date is not between the request's `start` and `end`."""
-    for each in set(parameters.types or SUPPORTED) - LASTING_TYPES:
-        known = parameters_of(each)
+    for resource_type in set(parameters.types or SUPPORTED) - LASTING_TYPES:
+        known = parameters_of(resource_type)
         name = next((name for name in _CARE_DATES if name in known), None)
         if name is not None and "patient" in known:
-            yield each, parse_search(context, each, [(name, parameters.outside)]).criteria[0]
+            yield (
+                resource_type,
+                parse_search(context, resource_type, [(name, parameters.outside)]).criteria[0],
+            )
 
 
 def _bundle(context: Context, page: _Page, links: list[Value]) -> Resource:
@@ -206,10 +211,10 @@ def _bundle(context: Context, page: _Page, links: list[Value]) -> Resource:
     entries: list[Value] = [
         search_entry(
             context,
-            to_response_resource(context.store, page.opened[each], describes_drug=sees_drugs),
+            to_response_resource(context.store, page.opened[record], describes_drug=sees_drugs),
             "match",
         )
-        for each in page.records
+        for record in page.records
     ]
     entries += warning_entries(context)
     return {**bundle, "entry": entries} if entries else bundle

@@ -57,7 +57,7 @@ class _Selection:
         every = range(1, 1 if current is None else current.version + 1)
 
         def before(at_ms: int) -> int:
-            return bisect_left(every, at_ms, key=lambda each: _time(state, record, each))
+            return bisect_left(every, at_ms, key=lambda version: _time(state, record, version))
 
         first = max(before(self.since_ms or 0), before(self.at.low + 1) - 1)
         return every[first : before(self.at.high)]
@@ -82,17 +82,18 @@ async def of_resource(
     numbers, last_readable = await context.in_thread(fetch)
     rest = range(numbers.start, numbers.stop if position is None else position.offset)[::-1]
     page = [
-        Version(record, each, resource_type, each > last_readable) for each in rest[: wanted.count]
+        Version(record, number, resource_type, number > last_readable)
+        for number in rest[: wanted.count]
     ]
     outcomes = await _opened(context, page)
     parsed = partial(opened_resource, context, resource_type)
     if not outcomes:
         # Only a caller who may read a version may learn that the history exists.
         await reader.open_with(context.requester, record, last_readable, parsed)
-    for each in outcomes.values():
-        if isinstance(each, ReadError):
-            raise each
-        await context.in_thread(partial(parsed, each))
+    for outcome in outcomes.values():
+        if isinstance(outcome, ReadError):
+            raise outcome
+        await context.in_thread(partial(parsed, outcome))
     following = Position(0, page[-1].version, record) if len(rest) > len(page) else None
     bundle = await context.in_thread(lambda: _bundle(context, inputs.path, page, outcomes))
     return {**bundle, "total": Number(str(len(numbers))), "link": inputs.links(following)}
@@ -114,11 +115,15 @@ async def of_types(context: Context, types: Sequence[str], inputs: Inputs) -> Re
         context.omitted.changed = found.changed
         with context.store.chain.snapshot() as state:
             page = [
-                each
-                for each in found.versions
-                if each.version in wanted.numbers(state, each.record)
+                listed
+                for listed in found.versions
+                if listed.version in wanted.numbers(state, listed.record)
             ]
-            cut = [_cut_warning(it) for it in found.versions if _is_cut_after(state, wanted, it)]
+            cut = [
+                _cut_warning(listed)
+                for listed in found.versions
+                if _is_cut_after(state, wanted, listed)
+            ]
         return page, found.next, cut
 
     page, following, cut = await context.in_search_thread(fetch)
@@ -135,7 +140,7 @@ def _is_cut_after(state: StateReader, wanted: _Selection, listed: Version) -> bo
     last_past = current.version if current.retracted else current.version - 1
     if listed.version != last_past - PAST_VERSIONS_MAX + 1:
         return False
-    return any(each < listed.version for each in wanted.numbers(state, listed.record)[:1])
+    return any(number < listed.version for number in wanted.numbers(state, listed.record)[:1])
 
 
 def _cut_warning(oldest: Version) -> Issue:
@@ -145,8 +150,8 @@ def _cut_warning(oldest: Version) -> Issue:
 
 
 async def _opened(context: Context, page: Sequence[Version]) -> dict[Version, Opened | ReadError]:
-    readable = [each for each in page if not each.deleted]
-    versions = [(each.record, each.version) for each in readable]
+    readable = [listed for listed in page if not listed.deleted]
+    versions = [(listed.record, listed.version) for listed in readable]
     return dict(
         zip(
             readable,
@@ -170,7 +175,7 @@ def _bundle(
     cut: Sequence[Issue] = (),
 ) -> Resource:
     entries: list[Value] = [
-        entry for each in page if (entry := _entry(context, each, outcomes.get(each)))
+        entry for listed in page if (entry := _entry(context, listed, outcomes.get(listed)))
     ]
     if warnings := [*context.warnings(), *cut]:
         # Every history entry needs a request and a response (bdl-3, bdl-4).

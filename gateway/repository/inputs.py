@@ -71,7 +71,7 @@ class Inputs:
         ]
 
     def _url(self, page: str | None) -> str:
-        pairs = sorted(each for each in self.values.items() if each[0] != PAGE)
+        pairs = sorted(pair for pair in self.values.items() if pair[0] != PAGE)
         pairs += [] if page is None else [(PAGE, page)]
         query = urlencode(pairs, quote_via=quote, safe=",:|/")
         return f"{self.path}?{query}".removesuffix("?")

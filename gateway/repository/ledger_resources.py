@@ -151,10 +151,16 @@ class _ResourceBuilder:
         if self._is_auditing:
             return entry
         if entry.records:
-            records = tuple(each for each in entry.records if not self._permissions.hides(each))
+            records = tuple(
+                record for record in entry.records if not self._permissions.hides(record)
+            )
             return replace_fields(entry, records=records) if records else None
         hides = partial(self._permissions.hides_category, owner_of(access))
-        return None if any(hides(it.category, it.author) for it in entry.contents) else entry
+        return (
+            None
+            if any(hides(content.category, content.author) for content in entry.contents)
+            else entry
+        )
 
     def may_see_consent(self, consent: bytes, entry: ConsentEntry) -> bool:
         """Returns whether the requester may see the consent `entry` with the ID `consent`. They may
@@ -223,8 +229,8 @@ async def read(context: Context, resource_type: str, fhir_id: str) -> FoundVersi
     def fetch() -> Resource | None:
         with context.view(logged_only=False) as view:
             builder = _ResourceBuilder(context, view.state, view)
-            for each in _named(builder, view.state, resource_type, fhir_id):
-                return each.resource
+            for built in _named(builder, view.state, resource_type, fhir_id):
+                return built.resource
         return None
 
     found = await context.in_search_thread(fetch)
@@ -243,7 +249,7 @@ async def _is_confirmed(context: Context, resource_type: str) -> bool:
 
 
 def _ids(query: Query) -> list[str]:
-    return [each for name, value in query.used if name == "_id" for each in value.split(",")]
+    return [fhir_id for name, value in query.used if name == "_id" for fhir_id in value.split(",")]
 
 
 def _has_id(query: Query, fhir_id: Value) -> bool:
@@ -352,7 +358,7 @@ async def find(context: Context, query: Query, position: Position | None) -> Led
         found, built = await context.in_search_thread(partial(search, stored))
         if context.omitted.unconfirmed and not (built or stored or is_provenance):
             raise context.store.chain.unanswered("confirm the consents")
-        records = [each[:-1] for each in found.matches if each not in built]
+        records = [match[:-1] for match in found.matches if match not in built]
         if (page := await read_page(context, records, opened)) is not None:
             break
     else:
@@ -427,7 +433,11 @@ async def _stored(context: Context, query: Query) -> list[SearchItem]:
     def has_any() -> bool:
         if patient_searches.spans_patients(context, decoded(context.store.chain.state), query):
             note_unfetched(context)
-        named = (it for it in query.criteria if isinstance(it, Filter) and it.parameter.compartment)
+        named = (
+            criterion
+            for criterion in query.criteria
+            if isinstance(criterion, Filter) and criterion.parameter.compartment
+        )
         wanted = Query(query.type, tuple(named), count=1, total="none")
         with context.view(logged_only=False) as view:
             return patient_searches.may_search(context, view, query) and bool(
@@ -437,13 +447,15 @@ async def _stored(context: Context, query: Query) -> list[SearchItem]:
     def fetch() -> list[SearchItem]:
         with logged.view() as view:
             records = view.find(_unpaged(query)).matches
-            versions = {each: RECORD.get(view.state, each) for each in records}
+            versions = {record: RECORD.get(view.state, record) for record in records}
         _check_bounded(records)
         owners = _NO_OWNER, _NO_OWNER
         return [
-            SearchItem(key + b"\0", it.version, *owners, it.timestamp_ms, entry, record_id(key))
+            SearchItem(
+                key + b"\0", stored.version, *owners, stored.timestamp_ms, entry, record_id(key)
+            )
             for key, entry in context.store.record_index.entries(records, query.type).items()
-            if (it := versions[key]) is not None
+            if (stored := versions[key]) is not None
         ]
 
     if not await context.in_search_thread(has_any):
@@ -491,14 +503,14 @@ def _check_simple(query: Query) -> None:
     """Raises `FhirProblem` (400) for a chain, `_has`, `_revinclude` or `_include:iterate`, which
     Consent, AuditEvent and Provenance searches do not support."""
     text = "only _include without :iterate is supported for this type"
-    if any(each.iterate for each in query.includes):
+    if any(include.iterate for include in query.includes):
         raise _unsupported(text, "_include:iterate")
     if query.revincludes:
         raise _unsupported(text, "_revinclude")
-    for each in query.criteria:
-        if isinstance(each, Chain | Has):
+    for criterion in query.criteria:
+        if isinstance(criterion, Chain | Has):
             text = "chained and reverse chained parameters are not supported for this type"
-            raise _unsupported(text, each.parameter.name)
+            raise _unsupported(text, criterion.parameter.name)
 
 
 def _unsupported(text: str, parameter: str) -> FhirProblem:
@@ -584,10 +596,14 @@ def _check_audit(context: Context, query: Query) -> None:
 def _time_of(query: Query) -> Period:
     """Returns the half-open range of `AuditEvent.recorded` (UTC ms) that the query can match."""
     from_ms, until_ms = ALWAYS.start_ms, ALWAYS.end_ms
-    for each in query.criteria:
-        if not isinstance(each, Filter) or each.parameter.name != "date" or len(each.operands) > 1:
+    for criterion in query.criteria:
+        if (
+            not isinstance(criterion, Filter)
+            or criterion.parameter.name != "date"
+            or len(criterion.operands) > 1
+        ):
             continue
-        for operand in each.operands:
+        for operand in criterion.operands:
             assert isinstance(operand, DateOperand), "a date parameter must have date operands"
             if operand.prefix in {"eq", "ap", "ge", "gt", "sa"}:
                 from_ms = max(from_ms, operand.range.low)
@@ -607,25 +623,25 @@ def _page(
     ledger's `candidates` that match `query`, and the `stored` records, which are known to match. A
     new search covers versions up to `tip_ms`, the latest block time."""
     # Ids were already matched. Unlike tokens in the index, they are case-sensitive.
-    rest = tuple(each for each in query.criteria if not _is_id(each))
+    rest = tuple(criterion for criterion in query.criteria if not _is_id(criterion))
     query = replace(query, criteria=rest)
     listings, extractor = [], Extractor()
-    for each in candidates:
-        built = _ledger_resource(each.resource)
+    for candidate in candidates:
+        built = _ledger_resource(candidate.resource)
         listings.append(
             SearchItem(
-                each.key,
+                candidate.key,
                 built.version,
                 _NO_OWNER,
                 _NO_OWNER,
                 built.updated_ms,
-                extractor.entry(each.resource),
-                str(each.resource["id"]),
+                extractor.entry(candidate.resource),
+                str(candidate.resource["id"]),
             )
         )
     if stored:
         matches = set(find_among(listings, _unpaged(query), None).matches)
-        listings = [*stored, *(each for each in listings if each.record in matches)]
+        listings = [*stored, *(listing for listing in listings if listing.record in matches)]
         query = replace(query, criteria=())
     return find_among(listings, query, position, tip_ms)
 
@@ -693,8 +709,8 @@ async def _targets(context: Context, query: Query) -> list[bytes]:
                     named += [] if record is None else [record]
     owners = scope_of(query).owners
     if not owners and not any(
-        isinstance(each, Filter) and each.parameter.name in {"_id", "target"}
-        for each in query.criteria
+        isinstance(criterion, Filter) and criterion.parameter.name in {"_id", "target"}
+        for criterion in query.criteria
     ):
         raise problem(
             400,
@@ -738,12 +754,15 @@ def _provenances(context: Context, records: Sequence[bytes]) -> list[_Candidate]
 
 async def provenance_of(context: Context, query: Query, page: Page) -> list[Resource]:
     """Returns a Provenance for each result on `page`, if `_revinclude` asks for them."""
-    wanted = any(each.source == "Provenance" for each in query.revincludes)
+    wanted = any(include.source == "Provenance" for include in query.revincludes)
     if not wanted or not context.caller.may("r", "Provenance"):
         return []
     types = await context.in_thread(lambda: context.store.record_index.known(page.found.included))
-    shown = (*page.found.matches, *(each for each in types if types[each].type != "Provenance"))
-    return [await _provenance_with_receipt(context, page.opened[each]) for each in shown]
+    shown = (
+        *page.found.matches,
+        *(record for record in types if types[record].type != "Provenance"),
+    )
+    return [await _provenance_with_receipt(context, page.opened[record]) for record in shown]
 
 
 async def _provenance_with_receipt(context: Context, opened: Opened) -> Resource:

@@ -43,15 +43,15 @@ IMPORTED_ID: Final = re.compile(f"[0-9a-f]{{{IMPORT_ID_DIGITS}}}")
 def new_ids(entries: Iterable[Entry]) -> dict[ClientId, Entry]:
     """Maps each client-assigned id that a bundle creates to its bundle entry."""
     return {
-        (each.request.type, each.request.new_client_id): each
-        for each in entries
-        if each.request and each.request.new_client_id
+        (entry.request.type, entry.request.new_client_id): entry
+        for entry in entries
+        if entry.request and entry.request.new_client_id
     }
 
 
 def with_aliases(names: Iterable[ClientId]) -> set[ClientId]:
     """Returns `names` and the names that they could shadow."""
-    return {each for name in names for each in patient_ids(name) or (name,)}
+    return {spelling for name in names for spelling in patient_ids(name) or (name,)}
 
 
 def check_unused(store: ResourceStore, entries: Sequence[Entry]) -> dict[ClientId, list[bytes]]:
@@ -62,24 +62,27 @@ def check_unused(store: ResourceStore, entries: Sequence[Entry]) -> dict[ClientI
     earlier = store.names.with_ids(named)
     erased: dict[ClientId, str] = {}
     for name, records in earlier.items():
-        if any(is_erased_record(state, each) for each in records):
+        if any(is_erased_record(state, record) for record in records):
             if patient_ids(name) or name[0] in LISTED:
                 raise Busy("gateway.behind", "the gateway is still erasing these records")
             erased[name] = "record.erased"
-        elif any(is_current(store, each) for each in records):
+        elif any(is_current(store, record) for record in records):
             raise Rejected(VERSION_CONFLICT, "record")
     # An update could put the erased content in the place of a later report.
     written = named | {
-        (it.request.type, it.request.own_id): it
-        for it in entries
-        if it.resource and it.request and it.request.own_id and it.request.type in LISTED
+        (entry.request.type, entry.request.own_id): entry
+        for entry in entries
+        if entry.resource
+        and entry.request
+        and entry.request.own_id
+        and entry.request.type in LISTED
     }
     erased.update(_erased_ids(store, written))
     for name in filter(patient_ids, named):
         if erasures := _erasures_of_patient_id(store, name):
             # Without new care, planning could fail for a reason that hides the erasure.
             care = ErasedCare(store, None, (), erasures)
-            if not any(care.is_dated_later(each.resource or {}) for each in entries):
+            if not any(care.is_dated_later(entry.resource or {}) for entry in entries):
                 erased[name] = "patient.erased"
     _reject_erased((written[name], code) for name, code in erased.items())
     return earlier
@@ -90,7 +93,7 @@ def _erased_ids(
 ) -> Iterator[tuple[ClientId, str]]:
     """Yields the erased ids of records among `written` that come without a later report, each with
     an error code."""
-    found = store.names.erased_ids(each for each in written if not patient_ids(each))
+    found = store.names.erased_ids(name for name in written if not patient_ids(name))
     for name, erasure in found.items():
         resource = written[name].resource if name[0] in LISTED else None
         reported = reported_since(resource, erasure, store.time_zone) if resource else None
@@ -111,12 +114,17 @@ def check_not_erased(context: Context, state: DecodedState, steps: Sequence[Step
         is_relevant = step.action == "create" or step.type == "Patient" or _replaces_report(step)
         if is_relevant and step.entry.resource and (record := to_record(step.id or "")):
             by_patient[owner_of(record)].append(step)
-    patients = [it for it in by_patient if queries.organization_of_owner(state, it) is None]
+    patients = [
+        owner for owner in by_patient if queries.organization_of_owner(state, owner) is None
+    ]
     # Staff's writes without a name need no query. The others share one database transaction.
     if context.caller.is_service or any(map(_is_named, steps)):
         with context.store.vault.database.reading():
-            found = [_erased_entries(context, state, it, by_patient[it]) for it in patients]
-        _reject_erased(each for entries in found for each in entries)
+            found = [
+                _erased_entries(context, state, patient, by_patient[patient])
+                for patient in patients
+            ]
+        _reject_erased(erased for entries in found for erased in entries)
 
 
 def _replaces_report(step: Step) -> bool:
@@ -137,34 +145,36 @@ def _erased_entries(
 ) -> list[tuple[Entry, str]]:
     """Returns those of a patient's entries that must not be stored, each with an error code."""
     store, is_service = context.store, context.caller.is_service
-    entries = {each.entry.index: each.entry for each in steps}
-    ids = {it: entry for it, entry in new_ids(entries.values()).items() if patient_ids(it)}
-    naming = {it.entry.index for it in steps if it.type == "Patient"} | {
-        it.index for it in ids.values()
+    entries = {step.entry.index: step.entry for step in steps}
+    ids = {name: entry for name, entry in new_ids(entries.values()).items() if patient_ids(name)}
+    naming = {step.entry.index for step in steps if step.type == "Patient"} | {
+        entry.index for entry in ids.values()
     }
-    new = {index: each.resource or {} for index, each in entries.items() if index not in naming}
-    erased_ids = [each for name in ids for each in _erasures_of_patient_id(store, name)]
-    care = ErasedCare(store, patient, [entries[it].resource or {} for it in naming], erased_ids)
+    new = {index: entry.resource or {} for index, entry in entries.items() if index not in naming}
+    erased_ids = [erasure for name in ids for erasure in _erasures_of_patient_id(store, name)]
+    care = ErasedCare(
+        store, patient, [entries[index].resource or {} for index in naming], erased_ids
+    )
     is_unknown = queries.principal(state, patient) is None
     # Staff may write down the history that a returning patient tells them.
     erased = care.among(new, by_date=is_service or is_unknown)
     # A plain create is a deliberate registration. Any other form keeps a copy up to date.
     requests = (entries[index].request for index in naming)
     is_copy = is_service and any(
-        it and (it.method != "POST" or it.if_none_exist) for it in requests
+        request and (request.method != "POST" or request.if_none_exist) for request in requests
     )
-    kept = (each.resource or {} for index, each in entries.items() if index not in erased)
+    kept = (entry.resource or {} for index, entry in entries.items() if index not in erased)
     has_returned = any(map(care.is_dated_later, kept))
     if care.erasure and is_copy and (is_unknown or erased_ids) and not has_returned:
         return [(entries[index], "patient.erased") for index in sorted(naming)]
-    return [(entries[index], each.code) for index, each in erased.items()]
+    return [(entries[index], error.code) for index, error in erased.items()]
 
 
 def _reject_erased(erased: Iterable[tuple[Entry, str]]) -> None:
     text = "the resource was erased, or dates from before its patient's erasure"
     issues = (
-        Issue("deleted", code, text, (it.request_expression("url"),), NEW_CARE)
-        for it, code in erased
+        Issue("deleted", code, text, (entry.request_expression("url"),), NEW_CARE)
+        for entry, code in erased
     )
     if (error := problem_for(410, issues)) is not None:
         raise error
@@ -188,11 +198,16 @@ def check_may_set(context: Context, state: DecodedState, changes: Mapping[bytes,
             fix = "make the change in the hospital's admission system, or propose a merge"
             where = f"{step.entry.resource_expression}.identifier"
             raise problem(403, "patient.numbers_protected", text, where, fix=fix)
-    named = new_ids(it.entry for it in changes.values() if it.action == "create")
-    rivals = {it: named[name] for name in named for it in patient_ids(name) if it != name}
+    named = new_ids(step.entry for step in changes.values() if step.action == "create")
+    rivals = {
+        spelling: named[name]
+        for name in named
+        for spelling in patient_ids(name)
+        if spelling != name
+    }
     used = store.names.with_ids(rivals)
     for name, entry in rivals.items():
-        if name in named or any(is_current(store, each) for each in used.get(name, ())):
+        if name in named or any(is_current(store, record) for record in used.get(name, ())):
             text, fix = "this id already leads to a patient", "choose a different id"
             where = entry.request_expression("url")
             raise problem(409, "patient.other_id", text, where, code="conflict", fix=fix)
@@ -205,7 +220,9 @@ def _changes_service_name(
     keys = _hl7_keys(identifiers_of(step.resource)) if step.resource else set()
     if step.action == "create":
         ids = new_ids([step.entry])
-        return bool(keys) or any(patient_ids(it) or IMPORTED_ID.fullmatch(it[1]) for it in ids)
+        return bool(keys) or any(
+            patient_ids(name) or IMPORTED_ID.fullmatch(name[1]) for name in ids
+        )
     stored = None if step.type == "Patient" else store.record_index.entries([record]).get(record)
     if stored is None:
         return bool(keys)
@@ -222,7 +239,7 @@ def _creator(state: DecodedState, record: bytes) -> bytes:
 
 
 def _hl7_keys(names: Iterable[Identifier]) -> set[Identifier]:
-    return {each for each in names if each.system.startswith(KEY_SYSTEM)}
+    return {name for name in names if name.system.startswith(KEY_SYSTEM)}
 
 
 def _may_number(context: Context, state: DecodedState, record: bytes, step: Step) -> bool:
@@ -234,19 +251,22 @@ def _may_number(context: Context, state: DecodedState, record: bytes, step: Step
     store, patient = context.store, owner_of(record)
     linked = person_of(state, patient)
     ids = linked.merged(patient)
-    stored = dict(it for each in ids for it in store.persons.patients_of(each))
-    changed = {each: person for each, person in stored.items() if each != record}
+    stored = dict(pair for patient_id in ids for pair in store.persons.patients_of(patient_id))
+    changed = {other: person for other, person in stored.items() if other != record}
     if step.resource and (person := demographics_of(step.resource, store.chain.next_block_ms())):
         changed[record] = person
     before, after = store.names.numbers(stored.values()), store.names.numbers(changed.values())
-    if any(store.names.holders(each) for each in after - before):
+    if any(store.names.holders(name) for name in after - before):
         return False
     current = [
-        {it for one in each.values() for it in store.known_patients.numbers(one)}
-        for each in (stored, changed)
+        {number for person in people.values() for number in store.known_patients.numbers(person)}
+        for people in (stored, changed)
     ]
     if step.action != "delete" and before == after and current[0] == current[1]:
         return True
-    creators = {_creator(state, each) for each in stored}
-    has_card = any(queries.principal(state, it) and has_keys(state, it) for it in linked.ids)
+    creators = {_creator(state, patient_record) for patient_record in stored}
+    has_card = any(
+        queries.principal(state, patient_id) and has_keys(state, patient_id)
+        for patient_id in linked.ids
+    )
     return creators <= {context.requester.principal} and not has_card

@@ -33,10 +33,12 @@ async def as_updates(
     `is_applied` already, each PUT has the stored resource, because a patch can fail a second time.
     """
     patches = [
-        (each, each.request) for each in entries if each.request and each.request.method == "PATCH"
+        (entry, entry.request)
+        for entry in entries
+        if entry.request and entry.request.method == "PATCH"
     ]
     found: Mapping[Lookup, Sequence[str]] = {}
-    if any(each.query is not None for _, each in patches):
+    if any(request.query is not None for _, request in patches):
         conditions, people = await context.in_thread(
             lambda: (lookups(entries), PatientEntries(context, entries, context.random_for))
         )
@@ -54,7 +56,7 @@ async def as_updates(
             bytes_left -= max(len(current.content), len(canonical(update.resource)))
             if bytes_left < 0:
                 raise too_costly(f"one request may patch at most {DOCUMENT_BYTES_MAX} bytes")
-        return [updates.get(each.index, each) for each in entries]
+        return [updates.get(entry.index, entry) for entry in entries]
 
     return await context.in_thread(apply)
 

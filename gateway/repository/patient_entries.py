@@ -75,21 +75,22 @@ class PatientEntries:
         self._random_for = random_for
         self._may_update = context.caller.may("u", "Patient")
         self._is_repeatable = context.caller.idempotency_key is not None and any(
-            each.request and (each.request.if_none_exist or each.request.query) for each in entries
+            entry.request and (entry.request.if_none_exist or entry.request.query)
+            for entry in entries
         )
         self._store = store = context.store
         self._state = decoded(store.chain.state)
         self._at_ms = store.chain.next_block_ms()
         self._people = {
-            each.index: found
-            for each in entries
-            if each.resource is not None
-            and (found := demographics_of(each.resource, self._at_ms)) is not None
+            entry.index: found
+            for entry in entries
+            if entry.resource is not None
+            and (found := demographics_of(entry.resource, self._at_ms)) is not None
         }
-        for each in entries:
-            if each.index in self._people and (extra := excess(each.resource or {}, self._at_ms)):
+        for entry in entries:
+            if entry.index in self._people and (extra := excess(entry.resource or {}, self._at_ms)):
                 text = f"the Patient has {extra}, which is too many to match; remove unused ones"
-                raise problem(422, "patient.too_many_details", text, each.resource_expression)
+                raise problem(422, "patient.too_many_details", text, entry.resource_expression)
         self._entries_by_number: dict[str, list[int]] = {}
         for index, person in self._people.items():
             for number in person.numbers:
@@ -122,11 +123,11 @@ class PatientEntries:
         if person is None:
             return ()
         numbers = known.numbers(person)
-        sent = [index for each in numbers for index in self._entries_by_number.get(each, ())]
-        holders = [holder for each in numbers for holder in known.holders(each) or ()]
+        sent = [index for number in numbers for index in self._entries_by_number.get(number, ())]
+        holders = [holder for number in numbers for holder in known.holders(number) or ()]
         try:
             known.recognize(person)
-            is_other = any(contradictions(person, self._people[each]) for each in sent)
+            is_other = any(contradictions(person, self._people[index]) for index in sent)
         except AnotherPerson:
             is_other = True
         if is_other:
@@ -169,7 +170,7 @@ class PatientEntries:
         """Returns the pseudonym for an entry's Patient: the known patient's, or a new one."""
         person = self._people[entry.index]
         numbers = self._store.known_patients.numbers(person)
-        before = [each for number in numbers for each in self._numbered.get(number, ())]
+        before = [earlier for number in numbers for earlier in self._numbered.get(number, ())]
         try:
             patient = self._store.known_patients.recognize(person, before)
         except AnotherPerson as other:
@@ -209,7 +210,11 @@ class PatientEntries:
         patients = self._store.known_patients
         changes_max = len(DETAILS) if request.correction else int(request.if_match is not None)
         numbers = patients.numbers(person)
-        more = (it for it in self.people if it is not person and numbers.isdisjoint(it.numbers))
+        more = (
+            other
+            for other in self.people
+            if other is not person and numbers.isdisjoint(other.numbers)
+        )
         advice = _NO_CORRECTION if request.correction else _OVERWRITTEN
         try:
             patients.check_matches_record(record, person, changes_max)
@@ -241,7 +246,7 @@ class PatientEntries:
         patient numbers in the entry belong to a different known patient."""
         known = self._store.known_patients
         numbers = known.numbers(self._people[entry.index])
-        holders = {holder for each in numbers for holder in known.holders(each) or ()}
+        holders = {holder for number in numbers for holder in known.holders(number) or ()}
         if holders and self.person(owner_of(record)) not in holders:
             raise _conflict(entry, AnotherPerson(("identifier",)), *_MATCHED_ANOTHER)
 
@@ -256,8 +261,8 @@ class PatientEntries:
     def check_references(self, entry: Entry, found: Mapping[Lookup, Sequence[str]]) -> None:
         """Raises `FhirProblem` (412) if `entry` refers to its patient by a search on anything but a
         patient number, such as a name. `found` maps each search to the ids that it matched."""
-        for each in subjects(entry.resource or {}):
-            condition = conditional(each.reference)
+        for subject in subjects(entry.resource or {}):
+            condition = conditional(subject.reference)
             matches = () if condition is None else found.get(Lookup(*condition), ())
             record = to_record(matches[0]) if len(matches) == 1 else None
             if condition is None or record is None or self._proves(condition[1], record):
@@ -266,7 +271,7 @@ class PatientEntries:
                 412,
                 "reference.not_identifying",
                 "the conditional reference does not identify a patient",
-                f"{entry.resource_expression}.{each.expression.partition('.')[2]}",
+                f"{entry.resource_expression}.{subject.expression.partition('.')[2]}",
                 fix=(
                     "refer to the patient by id, or by patient number as "
                     "Patient?identifier=system|value"
@@ -361,6 +366,6 @@ def _number_in(query: str) -> str:
 
 
 def _conflict(entry: Entry, other: AnotherPerson, text: str, fix: str) -> FhirProblem:
-    places = tuple(f"{entry.resource_expression}.{each}" for each in other.elements)
+    places = tuple(f"{entry.resource_expression}.{element}" for element in other.elements)
     expression = places or (entry.resource_expression,)
     return FhirProblem(409, Issue("conflict", CONTRADICTED, text, expression, fix))

@@ -70,7 +70,7 @@ async def named(context: Context, searches: Sequence[Query]) -> set[bytes]:
 
     def fetch() -> set[bytes]:
         with context.view(logged_only=False) as view:
-            return {patient for each in searches for patient in _patients(context, view, each)}
+            return {patient for search in searches for patient in _patients(context, view, search)}
 
     return await context.in_search_thread(fetch)
 
@@ -79,15 +79,16 @@ def is_indirect(query: Query) -> bool:
     """Returns whether `query` can reach a patient's records without giving the patient's id: by a
     chained search, `_has`, `_revinclude` or a patient number."""
     return bool(query.revincludes) or any(
-        isinstance(each, Chain | Has) or (isinstance(each, Filter) and by_number(each))
-        for each in query.criteria
+        isinstance(criterion, Chain | Has)
+        or (isinstance(criterion, Filter) and by_number(criterion))
+        for criterion in query.criteria
     )
 
 
 def follows_references(query: Query) -> bool:
     """Returns whether `query` has a reference parameter, a chained search, `_has` or an include."""
-    references = (it for it in query.criteria if isinstance(it, Filter))
-    is_referring = any(each.parameter.kind == "reference" for each in references)
+    references = (criterion for criterion in query.criteria if isinstance(criterion, Filter))
+    is_referring = any(criterion.parameter.kind == "reference" for criterion in references)
     return is_referring or bool(query.includes) or is_indirect(query)
 
 
@@ -96,13 +97,15 @@ def note_unopened(context: Context, view: View, query: Query, opened: set[bytes]
     records that are not indexed. This happens if, in the index snapshot `view`, the details match
     nobody, too many patients, or a patient with unindexed records. The patients in `opened` are
     known to be fully indexed. Blocking."""
-    details = tuple(one for each in query.criteria for one in _details(query.type, each))
+    details = tuple(
+        detail for criterion in query.criteria for detail in _details(query.type, criterion)
+    )
     if not is_indirect(query) or not (details or query.type == "Patient"):
         return
     # A chained search does not follow a self-reported Patient to the hospitals' records.
     matching = partial(view.owners, reported=query.type == "Patient")
     owners = matching(Query("Patient", details), NAMED_PATIENTS_MAX + 1)
-    alone = (matching(Query("Patient", (each,)), 1) for each in _alternatives(details))
+    alone = (matching(Query("Patient", (detail,)), 1) for detail in _alternatives(details))
     if len(owners) > NAMED_PATIENTS_MAX or not (query.type == "Patient" or (owners and all(alone))):
         context.omitted.unopened = True
         return
@@ -114,12 +117,16 @@ def note_unopened(context: Context, view: View, query: Query, opened: set[bytes]
 def _alternatives(details: Iterable[Criterion]) -> Iterator[Criterion]:
     """Yields a separate criterion for each value in a list such as `identifier=a,b`, because each
     value can identify a different patient."""
-    for each in details:
-        if isinstance(each, Composite) and len(each.alternatives) > 1:
-            yield from (replace(each, alternatives=(it,)) for it in each.alternatives)
-        elif isinstance(each, Filter) and len(each.operands) > 1:
-            is_naming = unqualified(each.parameter.name) in _OF_PEOPLE
-            yield from (replace(each, operands=(it,)) for it in each.operands if is_naming)
+    for detail in details:
+        if isinstance(detail, Composite) and len(detail.alternatives) > 1:
+            yield from (
+                replace(detail, alternatives=(alternative,)) for alternative in detail.alternatives
+            )
+        elif isinstance(detail, Filter) and len(detail.operands) > 1:
+            is_naming = unqualified(detail.parameter.name) in _OF_PEOPLE
+            yield from (
+                replace(detail, operands=(operand,)) for operand in detail.operands if is_naming
+            )
 
 
 def _details(resource_type: str, criterion: Criterion) -> Iterator[Criterion]:
@@ -140,18 +147,24 @@ def _details(resource_type: str, criterion: Criterion) -> Iterator[Criterion]:
 
 def _patients(context: Context, view: View, query: Query) -> set[bytes]:
     is_person = not context.caller.is_service
-    by_type = [replace(query, type=each, types=()) for each in query.types] or [query]
+    by_type = [replace(query, type=resource_type, types=()) for resource_type in query.types] or [
+        query
+    ]
     if context.requester.is_app and any(map(_lists_shared, by_type)):
         text = "an app cannot use _revinclude to list the resources that organizations own"
         fix = "name a clinical type in _revinclude, or search that type by patient"
         raise problem(403, "search.no_person", text, "http._revinclude", fix=fix)
-    if not all(_names_patient(view.state, each) for each in by_type):
-        for each in by_type if is_person else ():
-            _check_administrative(context, each)
+    if not all(_names_patient(view.state, typed_query) for typed_query in by_type):
+        for typed_query in by_type if is_person else ():
+            _check_administrative(context, typed_query)
         return set()
     if is_lookup(query) and not is_person:
         return set()
-    found = {patient for each in by_type for patient in _named(view, each, is_person=is_person)}
+    found = {
+        patient
+        for typed_query in by_type
+        for patient in _named(view, typed_query, is_person=is_person)
+    }
     if is_person and len(found) > NAMED_PATIENTS_MAX:
         _log(context, query, "denied, too many patients match")
         raise problem(
@@ -169,8 +182,9 @@ def _lists_shared(query: Query) -> bool:
     """Returns whether `query` uses `_revinclude` to go from one organization-owned record to
     others, for example from a hospital to all of its PractitionerRoles."""
     return any(
-        (query.type in SHAREABLE_TYPES or each.iterate) and each.source in {"", *SHAREABLE_TYPES}
-        for each in query.revincludes
+        (query.type in SHAREABLE_TYPES or include.iterate)
+        and include.source in {"", *SHAREABLE_TYPES}
+        for include in query.revincludes
     )
 
 
@@ -178,9 +192,12 @@ def is_lookup(query: Query) -> bool:
     """Returns whether `query` only looks up a Patient by id, name, birth date or number."""
     return (
         (query.type, query.types, query.includes, query.revincludes) == ("Patient", (), (), ())
-        and all(unqualified(each.parameter.name) in _OF_PEOPLE for each in query.sort)
+        and all(unqualified(order.parameter.name) in _OF_PEOPLE for order in query.sort)
         and bool(query.criteria)
-        and all(isinstance(it, Filter) and _details_name("Patient", it) for it in query.criteria)
+        and all(
+            isinstance(criterion, Filter) and _details_name("Patient", criterion)
+            for criterion in query.criteria
+        )
     )
 
 
@@ -245,7 +262,7 @@ def log_search(context: Context, query: Query, found: int) -> None:
 
 def _log(context: Context, query: Query, outcome: str) -> None:
     used = {name for name, _ in query.used}
-    names = sorted(each for each in used if each[0] != "_" or each.startswith(_SELECTING))
+    names = sorted(name for name in used if name[0] != "_" or name.startswith(_SELECTING))
     reader = context.requester.principal.hex()
     _LOG.info(
         "%s searched for %s by %s: %s",
@@ -273,7 +290,7 @@ def _check_administrative(context: Context, query: Query) -> None:
 
 
 def _names_patient(state: DecodedState, query: Query) -> bool:
-    return any(_names(state, query.type, each) for each in query.criteria)
+    return any(_names(state, query.type, criterion) for criterion in query.criteria)
 
 
 def _named(view: View, query: Query, *, is_person: bool) -> set[bytes]:
@@ -288,15 +305,15 @@ def _named(view: View, query: Query, *, is_person: bool) -> set[bytes]:
         if _names(view.state, query.type, criterion):
             types, filters = zip(*_filters(query.type, criterion), strict=True)
             if all(map(_is_by_id, filters)):
-                ids += [operand for each in filters for operand in each.operands]
+                ids += [operand for by_id in filters for operand in by_id.operands]
             elif is_person or ("Patient" in types and any(map(_is_by_number, filters))):
                 by_types[types].append(filters)
     if ids:
         # The id is the second field of both a token and a reference.
-        return {owner for each in ids if (owner := to_owner(str(each[1]))) is not None}
+        return {owner for operand in ids if (owner := to_owner(str(operand[1]))) is not None}
     owners: set[bytes] = set()
     limit = NAMED_PATIENTS_MAX + 1 if is_person else WAITING_MAX
-    for types in sorted(by_types, key=lambda each: "Patient" not in each):
+    for types in sorted(by_types, key=lambda type_names: "Patient" not in type_names):
         owners = {
             owner
             for resource_type, *wanted in zip(types, *by_types[types], strict=True)
@@ -336,7 +353,9 @@ def _relevant_branches(chain: Chain) -> list[tuple[str, Criterion]]:
     """Returns the (target type, criterion) pairs of a chained search. If the chain follows the
     reference to a resource's patient, returns only the pair for Patient."""
     return [
-        each for each in chain.branches if each[0] == "Patient" or not chain.parameter.compartment
+        branch
+        for branch in chain.branches
+        if branch[0] == "Patient" or not chain.parameter.compartment
     ]
 
 
@@ -361,7 +380,7 @@ def _names(state: DecodedState, resource_type: str, criterion: Criterion) -> boo
 def _filter_names(state: DecodedState, resource_type: str, wanted: Filter) -> bool:
     parameter, modifier = wanted.parameter, wanted.modifier
     if parameter.kind == "reference" and not modifier:
-        return all(_is_about_patient(state, parameter, each) for each in wanted.operands)
+        return all(_is_about_patient(state, parameter, operand) for operand in wanted.operands)
     return _details_name(resource_type, wanted)
 
 

@@ -61,11 +61,11 @@ class StoredRecords:
     def was_restricted(self, step: Step) -> bool:
         name = step.entry.request and step.entry.request.new_client_id
         earlier = self.earlier.get((step.type, name), ()) if name else ()
-        return any(is_restricted(self.state, each) for each in earlier)
+        return any(is_restricted(self.state, earlier_record) for earlier_record in earlier)
 
     def drug_codes(self, record: bytes) -> set[str]:
         entries = self.store.record_index.entries([record], "Medication").values()
-        return {"|".join(code) for each in entries for code in each.tokens.get("code", ())}
+        return {"|".join(code) for entry in entries for code in entry.tokens.get("code", ())}
 
     def addenda(self, steps: Mapping[bytes, Step]) -> set[bytes]:
         notes = {record: step.resource or {} for record, step in steps.items() if step.type == NOTE}
@@ -75,20 +75,26 @@ class StoredRecords:
         """Yields (record, version) for each unrestricted version of each of `records`."""
         for record in records:
             last = queries.record(self.state, record)
-            for each in queries.record_versions(self.state, record, last.version) if last else ():
-                if each.content and each.content.category != restricted_category(owner_of(record)):
-                    yield record, each.version
+            for stored in queries.record_versions(self.state, record, last.version) if last else ():
+                if stored.content and stored.content.category != restricted_category(
+                    owner_of(record)
+                ):
+                    yield record, stored.version
 
     def followers_of(self, records: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
         """Yields (dependent record, record) for each stored resource that must become restricted
         along with one of `records`: a Binary whose securityContext is the record, or a Provenance
         or AuditEvent about it. If a resource has too many references to index, it is assumed to
         refer to every one of `records`."""
-        owners = {one for each in records for one in person_of(self.state, owner_of(each)).ids}
-        siblings = [it for each in owners for it, _ in RECORD.scan(self.state, each)]
+        owners = {
+            patient_id
+            for record in records
+            for patient_id in person_of(self.state, owner_of(record)).ids
+        }
+        siblings = [sibling for owner in owners for sibling, _ in RECORD.scan(self.state, owner)]
         for kind, name in _FOLLOWERS:
             for follower, entry in self.store.record_index.entries(siblings, kind).items():
-                named = {it for _, it in entry.references.get(name, ())}
+                named = {target for _, target in entry.references.get(name, ())}
                 for record in records:
                     if record_id(record) in named or name in entry.cut:
                         yield follower, record
@@ -132,16 +138,16 @@ class Moves:
         """Adds the category changes to `draft`, a transaction that already has the write that
         caused them. Blocking."""
         state = self._stored.state
-        for to, each in self.moving:
-            current = queries.record(state, each.record)
-            if each.record not in self._written and current == each.entry:
-                draft.amend(to, each.record, each.entry.version + 1, self._next_content(each))
-        for to, each in self.moving:
+        for to, opened in self.moving:
+            current = queries.record(state, opened.record)
+            if opened.record not in self._written and current == opened.entry:
+                draft.amend(to, opened.record, opened.entry.version + 1, self._next_content(opened))
+        for to, opened in self.moving:
             is_hidden = to.category == restricted_category(to.owner)
             author = self._context.store.chain.member
-            if is_hidden and not is_held(state, to.owner, each.name.category, author):
-                content = still_cited(self._context.store, each, each.content)
-                draft.builder.reseal(each.record, each.entry, content, draft.key(to))
+            if is_hidden and not is_held(state, to.owner, opened.name.category, author):
+                content = still_cited(self._context.store, opened, opened.content)
+                draft.builder.reseal(opened.record, opened.entry, content, draft.key(to))
 
     def _next_content(self, current: Opened) -> bytes:
         if current.record not in self._addenda:
@@ -164,7 +170,10 @@ class Moves:
                 yield record, content
 
     def _restricted_parts(self) -> Iterator[tuple[bytes, int]]:
-        stored, earlier = self._stored, [(it.record, it.content) for _, it in self.moving]
+        stored, earlier = (
+            self._stored,
+            [(opened.record, opened.content) for _, opened in self.moving],
+        )
         contents = (*self._written_to(restricted_category), *earlier)
         pairs = {(part, record) for record, content in contents for part in parts_of(content)}
         seen, moved = set(self._written), set(dict(earlier))
@@ -177,7 +186,10 @@ class Moves:
             pairs, moved = set(), set(dict(versions))
 
     def _summary_drugs(self) -> Iterator[tuple[bytes, None]]:
-        stored, taken = self._stored, {*self._written, *(it.record for _, it in self.moving)}
+        stored, taken = (
+            self._stored,
+            {*self._written, *(opened.record for _, opened in self.moving)},
+        )
         for record, content in self._written_to(emergency_summary):
             for part, kind in parts_of(content).items():
                 is_free = kind == "Medication" and part not in taken
@@ -189,9 +201,9 @@ class Moves:
     ) -> None:
         context = self._context
         wanted = await context.in_thread(lambda: list(dict.fromkeys(versions)))
-        for each in await context.read_stored(wanted) if wanted else ():
-            if isinstance(each, Opened):
-                owner = owner_of(each.record)
-                self.moving.append((Destination(owner, category(owner)), each))
-            elif not isinstance(each, Erased):
-                raise each
+        for outcome in await context.read_stored(wanted) if wanted else ():
+            if isinstance(outcome, Opened):
+                owner = owner_of(outcome.record)
+                self.moving.append((Destination(owner, category(owner)), outcome))
+            elif not isinstance(outcome, Erased):
+                raise outcome

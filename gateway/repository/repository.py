@@ -115,7 +115,9 @@ class Repository(Context):
             if transaction.is_empty:
                 return transaction.results()
 
-            async with store.record_index.being_written([it.record for it in transaction.changes]):
+            async with store.record_index.being_written(
+                [change.record for change in transaction.changes]
+            ):
                 try:
                     # 4. Commit.
                     height = await transaction.commit()

@@ -89,7 +89,9 @@ def with_drug_description(resource: Resource, parts: list[Value]) -> Resource:
     if not isinstance(link, dict):
         return resource
     kept: list[Value] = [
-        each for _, each in objects_at(link, ("extension",)) if each.get("url") != described["url"]
+        extension
+        for _, extension in objects_at(link, ("extension",))
+        if extension.get("url") != described["url"]
     ]
     renewed = {name: value for name, value in link.items() if name != "extension"}
     if kept or parts:
@@ -110,7 +112,7 @@ def resource_of(opened: Opened, *, describes_drug: bool = False) -> Resource:
     hide_displays(value, opened.hides_display)
     # The name "div" can also be written with escapes such as \u0064.
     if b'"div"' in opened.content or b"\\u" in opened.content:
-        value = {name: sanitize(each) for name, each in value.items()}
+        value = {name: sanitize(member) for name, member in value.items()}
     if not describes_drug:
         value = with_drug_description(value, [])
     entry = opened.entry
@@ -130,7 +132,11 @@ def to_response_resource(
         ledger = decoded(store.chain.state)
         owner = owner_of(opened.record)
         person = person_of(ledger, owner)
-        others = (it for it in person.ids if it != owner and not scope_of(ledger, it).erased)
+        others = (
+            patient_id
+            for patient_id in person.ids
+            if patient_id != owner and not scope_of(ledger, patient_id).erased
+        )
         return with_links(resource, person, owner, others)
     if resource["resourceType"] != "CarePlan":
         return resource

@@ -69,8 +69,8 @@ def scope_of(query: Query) -> Scope:
     """Returns the owners and records that `query` names by id."""
     owners: dict[bytes, None] = {}
     records: dict[bytes, None] = {}
-    for each in query.criteria:
-        for resource_type, name in _ids(each):
+    for criterion in query.criteria:
+        for resource_type, name in _ids(criterion):
             record, owner = to_record(name), to_pseudonym(name)
             if owner is not None and resource_type in {"", "Patient"}:
                 owners[owner] = None
@@ -80,7 +80,7 @@ def scope_of(query: Query) -> Scope:
                 owners[owner_of(record)] = None
     if "Patient" in (query.type, *query.types):
         # A search by id must find the Patient even if only their other records are indexed.
-        owners |= dict.fromkeys(owner_of(each) for each in records)
+        owners |= dict.fromkeys(owner_of(record) for record in records)
     return Scope(tuple(owners), tuple(records))
 
 
@@ -116,12 +116,12 @@ def check_scopes(context: Context, query: Query) -> None:
 def check_patient_ids(context: Context, criteria: Iterable[Criterion]) -> None:
     """Raises `Erased` if a search, even a chained one, names the id of a Patient that a separation
     has moved to another pseudonym. Blocking."""
-    for each in criteria:
-        if isinstance(each, Chain):
-            check_patient_ids(context, (inner for _, inner in each.branches))
-        elif isinstance(each, Has):
-            check_patient_ids(context, [each.criterion])
-        for name in (name for kind, name in _ids(each) if kind == "Patient"):
+    for criterion in criteria:
+        if isinstance(criterion, Chain):
+            check_patient_ids(context, (inner for _, inner in criterion.branches))
+        elif isinstance(criterion, Has):
+            check_patient_ids(context, [criterion.criterion])
+        for name in (name for kind, name in _ids(criterion) if kind == "Patient"):
             check_not_separated(context, name)
 
 
@@ -141,13 +141,13 @@ async def with_linked(context: Context, query: Query) -> Query:
     """Returns `query` with each reference to a patient extended to all pseudonyms that are linked
     with that patient, so that the search finds all of the person's records."""
     criteria: list[Criterion] = []
-    for each in query.criteria:
-        if isinstance(each, Filter) and each.parameter.kind == "reference":
-            owners = await context.pseudonyms(scope_of(Query(query.type, (each,))).owners)
+    for criterion in query.criteria:
+        if isinstance(criterion, Filter) and criterion.parameter.kind == "reference":
+            owners = await context.pseudonyms(scope_of(Query(query.type, (criterion,))).owners)
             linked = (ReferenceOperand("Patient", owner.hex()) for owner in owners)
-            criteria.append(replace(each, operands=(*each.operands, *linked)))
+            criteria.append(replace(criterion, operands=(*criterion.operands, *linked)))
         else:
-            criteria.append(each)
+            criteria.append(criterion)
     return replace(query, criteria=tuple(criteria))
 
 
@@ -172,10 +172,12 @@ async def open_and_index(context: Context, records: Sequence[bytes]) -> dict[byt
         pairs = list(zip(records, outcomes, strict=True))
         records = [record for record, outcome in pairs if isinstance(outcome, TooLarge)]
         if not opened:  # Only the owners who have not had their turn are worth another round.
-            tried = {owner_of(it) for it, outcome in pairs if not isinstance(outcome, TooLarge)}
+            tried = {
+                owner_of(record) for record, outcome in pairs if not isinstance(outcome, TooLarge)
+            }
             if not tried:
                 break
-            records = [each for each in records if owner_of(each) not in tried]
+            records = [record for record in records if owner_of(record) not in tried]
     return found
 
 
@@ -193,11 +195,11 @@ def index_batch(context: Context, part: Sequence[Opened]) -> bool:
     """Adds `part`, a small batch of decrypted records, to the record index. Returns False if all
     were already indexed. Blocking."""
     record_index = context.store.record_index
-    known = record_index.known([each.record for each in part])
+    known = record_index.known([stored.record for stored in part])
     items = [
-        index_item(each.record, each.entry, each.content)
-        for each in part
-        if each.record not in known or known[each.record].version != each.entry.version
+        index_item(stored.record, stored.entry, stored.content)
+        for stored in part
+        if stored.record not in known or known[stored.record].version != stored.entry.version
     ]
     record_index.add(items)
     return bool(items)
@@ -221,7 +223,7 @@ async def find(context: Context, query: Query, position: Position | None) -> Pag
         page = await read_page(context, (*found.matches, *found.included), opened)
         if page is not None:
             matches, included = (
-                tuple(each for each in records if each in page)
+                tuple(record for record in records if record in page)
                 for records in (found.matches, found.included)
             )
             if not matches and (found.matches or not found.total):
@@ -249,7 +251,9 @@ async def opened_for(
     missing = [record for record in scope.records if record not in opened]
     if missing:
         known = await context.in_thread(lambda: context.store.record_index.known(scope.records))
-        missing = [each for each in missing if each not in known or not known[each].searchable]
+        missing = [
+            record for record in missing if record not in known or not known[record].searchable
+        ]
     opened |= await open_and_index(context, missing)
     return opened, tuple(denials)
 
@@ -270,7 +274,7 @@ def _found(
         patient_searches.note_unopened(context, view, query, named)
         known = context.store.record_index.known(found.included)
     # Drop included resources of types that the token may not read.
-    kept = tuple(each for each in found.included if context.caller.may("r", known[each].type))
+    kept = tuple(record for record in found.included if context.caller.may("r", known[record].type))
     return replace(found, included=kept)
 
 
@@ -289,11 +293,11 @@ async def read_page(
     """
     omitted, reader = context.omitted, context.store.reader
     read = reader.continue_groups if is_continued else reader.outcomes
-    wanted = [each for each in records if each not in opened and each not in omitted]
+    wanted = [record for record in records if record not in opened and record not in omitted]
     outcomes = await read(context.requester, wanted) if wanted else ()
-    if any(isinstance(each, Denied | Erased | Retracted | Unknown) for each in outcomes):
+    if any(isinstance(outcome, Denied | Erased | Retracted | Unknown) for outcome in outcomes):
         return None
-    if not is_continued and any(isinstance(each, TooLarge) for each in outcomes):
+    if not is_continued and any(isinstance(outcome, TooLarge) for outcome in outcomes):
         raise TooLarge  # the client can request a smaller page
     fresh = omitted.keep_opened(zip(wanted, outcomes, strict=True))
     if await index_opened(context, tuple(fresh.values())):
@@ -312,13 +316,15 @@ async def match_conditions(
         return {}
     # Other conditional writes are waiting, so do not queue behind the caller's own searches.
     context = replace(context.fresh(), is_urgent=True)
-    queries = await context.in_search_thread(lambda: {it: _query(context, it) for it in conditions})
+    queries = await context.in_search_thread(
+        lambda: {condition: _query(context, condition) for condition in conditions}
+    )
     logged = await context.logged(await patient_searches.named(context, list(queries.values())))
     context.omitted.raise_if_unavailable()
 
     def fetch() -> dict[Lookup, tuple[str, ...]]:
         found = {}
-        for is_lookup in {patient_searches.is_lookup(each) for each in queries.values()}:
+        for is_lookup in {patient_searches.is_lookup(query) for query in queries.values()}:
             with logged.view(logged_only=not is_lookup) as view:
                 for condition, query in queries.items():
                     if patient_searches.is_lookup(query) == is_lookup:
@@ -352,7 +358,9 @@ def _matches(context: Context, view: View, query: Query) -> tuple[str, ...]:
         raise problem(412, "search.partly_indexed", text, "http.condition", fix=fix)
     found = result.matches
     if query.type == "Patient":
-        used = [each for each in found if survivor(view.state, owner_of(each)) == owner_of(each)]
+        used = [
+            record for record in found if survivor(view.state, owner_of(record)) == owner_of(record)
+        ]
         found = tuple(used) or found
     patient_searches.log_search(context, query, len(found[:2]))
-    return tuple(record_id(each) for each in found[:2])
+    return tuple(record_id(record) for record in found[:2])

@@ -44,11 +44,13 @@ def checked_query(
     if len(types) > 1 and not LEDGER_TYPES.isdisjoint(types):
         text = f"{', '.join(sorted(LEDGER_TYPES))} must each be searched separately"
         raise problem(400, "search.unsupported", text, "http._type", code="not-supported")
-    normalized = [_ACCURATE if each == _TOTAL_METHOD else each for each in pairs if each[1]]
+    normalized = [_ACCURATE if pair == _TOTAL_METHOD else pair for pair in pairs if pair[1]]
     queries = []
-    for each in types:
-        check_interaction(each, "search-type", "http.type")
-        queries.append(parse_search(context, each, normalized, lenient=context.caller.is_lenient))
+    for searched_type in types:
+        check_interaction(searched_type, "search-type", "http.type")
+        queries.append(
+            parse_search(context, searched_type, normalized, lenient=context.caller.is_lenient)
+        )
         check_scopes(context, queries[-1])
         check_patient_ids(context, queries[-1].criteria)
     return combined(queries)
@@ -143,9 +145,9 @@ async def of_ledger(
     def make() -> Resource:
         included = (to_response_resource(context.store, record) for record in includes.opened)
         entries = [
-            search_entry(context, subset(each, query.summary, query.elements), mode)
+            search_entry(context, subset(resource, query.summary, query.elements), mode)
             for mode, resources in (("match", found.resources), ("include", included))
-            for each in resources
+            for resource in resources
         ]
         if not includes.opened:  # Otherwise a read has been logged, so it is too late to refuse.
             context.requester.reserve(len(compact(entries)))
@@ -166,7 +168,7 @@ def _bundle(
     if page.found.total is not None and (query.total != "none" or query.summary == "count"):
         bundle["total"] = Number(str(page.found.total))
     bundle["link"] = list(_links(context, query, page.found.next, now_ms))
-    provenance_entries = [search_entry(context, each, "include") for each in provenance]
+    provenance_entries = [search_entry(context, resource, "include") for resource in provenance]
     context.omitted.changed = page.found.changed
     issues = [*_ignored(query), *_truncated(page), *_denied(page.denials)]
     all_entries = [*entries, *provenance_entries, *warning_entries(context, *issues)]
@@ -251,14 +253,16 @@ async def ledger_includes(
 ) -> Included:
     """Returns the records that `_include` adds to `resources`, a page of Consents, AuditEvents or
     Provenances. Only visible records are included, and each read is logged before decryption."""
-    includes = [each for each in query.includes if each.source == query.type]
+    includes = [include for include in query.includes if include.source == query.type]
     if not includes or not resources:
         return Included((), truncated=False)
 
     def fetch() -> list[bytes]:
         with context.view(logged_only=False) as view:
             named = dict.fromkeys(
-                record for each in resources for record in _named(context, view, includes, each)
+                record
+                for resource in resources
+                for record in _named(context, view, includes, resource)
             )
         return list(named)
 

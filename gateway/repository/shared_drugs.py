@@ -85,10 +85,12 @@ def _description(drug: Resource) -> list[Value]:
 def _pruned(value: Value, shape: object) -> Value:
     """Returns `value` without the members that `shape` lacks or gives another type."""
     if isinstance(shape, dict) and isinstance(value, dict):
-        members = ((name, _pruned(value.get(name), it)) for name, it in shape.items())
-        return {name: it for name, it in members if it} or None
+        members = (
+            (name, _pruned(value.get(name), member_shape)) for name, member_shape in shape.items()
+        )
+        return {name: member for name, member in members if member} or None
     if isinstance(shape, list) and isinstance(value, list):
-        return [it for each in value if (it := _pruned(each, shape[0]))]
+        return [pruned for element in value if (pruned := _pruned(element, shape[0]))]
     return value if type(value) is shape else None
 
 
@@ -101,5 +103,5 @@ def _parts(element: Resource) -> list[Value]:
             for name, value in element.items()
             if name != "ingredient"
         ),
-        *(part("ingredient", extension=_parts(each)) for _, each in ingredients),
+        *(part("ingredient", extension=_parts(ingredient)) for _, ingredient in ingredients),
     ]

@@ -54,8 +54,10 @@ def check_not_deleted(
     issues = []
     for name, records in earlier.items():
         entry = created[name]
-        deletions = filter(None, (queries.record(context.store.chain.state, it) for it in records))
-        last = max(deletions, key=lambda each: each.timestamp_ms, default=None)
+        deletions = filter(
+            None, (queries.record(context.store.chain.state, record) for record in records)
+        )
+        last = max(deletions, key=lambda deletion: deletion.timestamp_ms, default=None)
         if last is None:
             continue
         if last.actor == context.requester.principal and last_updated_ms(entry.resource) is None:

@@ -169,13 +169,13 @@ class Transaction:
         context, entries = self._context, self._entries
         if self._is_repeatable:
             return context.random_for(entries[0])(16) if entries else None
-        methods = {each.request.method for each in entries if each.request}
+        methods = {entry.request.method for entry in entries if entry.request}
         if context.token is None and methods == {"POST"}:
             return None
         name = sha256(context.requester.principal)
-        for each in entries:
-            name.update(msgpack.encode(each.request))
-            name.update(canonical(each.resource))
+        for entry in entries:
+            name.update(msgpack.encode(entry.request))
+            name.update(canonical(entry.resource))
         return name.digest()
 
     def _random_for(self, entry: Entry, owner: bytes = b"") -> Random:
@@ -202,12 +202,14 @@ class Transaction:
             await self._check_dangling()
             await self._describe_shared_drugs()
             self.changes = [await self._with_displays(change) for change in self.changes]
-            self.changes = [await self._with_citation(each) for each in self.changes]
+            self.changes = [await self._with_citation(change) for change in self.changes]
             await self._drop_unchanged()
             await self._drop_stale_imports()
             self._drop_repeated()
             sealed = {
-                it.record: (it.destination, it.content) for it in self.changes if it.destination
+                change.record: (change.destination, change.content)
+                for change in self.changes
+                if change.destination
             }
             self._moves = Moves(context, sealed)
             await self._moves.prepare({change.record: change.step for change in self.changes})
@@ -215,7 +217,7 @@ class Transaction:
     @property
     def may_be_erased(self) -> bool:
         """Whether the plan depends on the erased names, which a restored database may lack."""
-        is_named = any("identifier" in (each.resource or ()) for each in self._entries)
+        is_named = any("identifier" in (entry.resource or ()) for entry in self._entries)
         return is_named or self._context.caller.is_service
 
     @property
@@ -228,27 +230,27 @@ class Transaction:
         errors of `RecordWriter.write`."""
 
         def compose(draft: Draft) -> None:
-            for each in self.changes:
-                _add(draft, each)
+            for change in self.changes:
+                _add(draft, change)
             self._moves.add_to(draft)
             for _, request in self._requests:
                 draft.builder.add(request)
             if self._mark is not None:
-                self._mark(draft.builder, [each.record for each in self.changes])
+                self._mark(draft.builder, [change.record for change in self.changes])
             if self._key_use is not None:
                 for action in self._store.used_keys.actions(self._key_use):
                     draft.builder.add(action)
 
         moving, limits = self._moves.moving, self._store.chain.parameters()
-        targets = [each.destination for each in self.changes] + [to for to, _ in moving]
-        copies = [each.copy for each in self.changes if each.copy]
+        targets = [change.destination for change in self.changes] + [to for to, _ in moving]
+        copies = [change.copy for change in self.changes if change.copy]
         targets += [copy.destination for copy in copies]
         destinations = [to for to in targets if to and not self._patients.is_new(to.owner)]
         room = min(limits.actions_max, limits.attachments_max) // 4
         is_small = not moving and len(self.changes) + len(copies) + len(self._requests) <= room
-        size = sum(sealed_size(len(each.content)) for each in self.changes)
+        size = sum(sealed_size(len(change.content)) for change in self.changes)
         if self._step_aside and (moving or size > limits.inline_attachment_bytes_max):
-            steps = [each.step for each in self.changes]
+            steps = [change.step for change in self.changes]
             self._step_aside(await self._context.in_thread(partial(changed_topics, steps)))
         async with self._logging_rejections():
             written = await self._store.writer.write(
@@ -258,7 +260,7 @@ class Transaction:
                 patients=self._patients.new,
                 token=self._context.token,
                 seed=self._seed,
-                has_room=is_small and any(each.category for each in destinations),
+                has_room=is_small and any(destination.category for destination in destinations),
             )
         return written.committed.height
 
@@ -268,7 +270,7 @@ class Transaction:
         header = self._store.chain.header(height)
         assert header is not None, "a committed block is missing from the store"
         try:
-            deleted = [each.record for each in self.changes if each.step.action == "delete"]
+            deleted = [change.record for change in self.changes if change.step.action == "delete"]
             self._store.record_index.add(
                 self._index_items(self.changes, header.timestamp_ms), deleted
             )
@@ -280,8 +282,8 @@ class Transaction:
                 "a committed write will be indexed once the database recovers",
                 extra={"exception": type(failure).__name__},
             )
-        for each in self.changes:
-            self._results[each.step.entry.index] = _written_result(each, header.timestamp_ms)
+        for change in self.changes:
+            self._results[change.step.entry.index] = _written_result(change, header.timestamp_ms)
         for step, request in self._requests:
             stored = ledger_resources.requested_consent(self._context, request)
             fhir_id = str(stored.resource["id"])
@@ -299,8 +301,8 @@ class Transaction:
         earlier = naming.check_unused(self._store, self._entries)
         check_not_deleted(self._context, self._names, earlier)
         if found:
-            for each in self._entries:
-                self._patients.check_references(each, found)
+            for entry in self._entries:
+                self._patients.check_references(entry, found)
         planned = plan(
             self._entries, found, self._assign, self._patients, self._context.caller.base
         )
@@ -308,11 +310,13 @@ class Transaction:
             naming.check_not_erased(self._context, state, planned.steps)
             self._check_external_references(state, planned)
             self._add_changes(StoredRecords(self._store, state, earlier), planned.steps)
-            naming.check_may_set(self._context, state, {it.record: it.step for it in self.changes})
+            naming.check_may_set(
+                self._context, state, {change.record: change.step for change in self.changes}
+            )
         self._check_expected_patient(self.changes)
         self._check_deletions(self.changes)
         _check_identifiers(self.changes)
-        self._results = {each.entry.index: _unwritten_result(each) for each in planned.steps}
+        self._results = {step.entry.index: _unwritten_result(step) for step in planned.steps}
 
     async def _check_dangling(self) -> None:
         """Rejects an update that adds a reference to a nonexistent resource. A broken reference
@@ -326,18 +330,22 @@ class Transaction:
             if not isinstance(stored, Opened):
                 raise stored
             kept = await self._context.in_thread(partial(_stored_references, stored))
-            missing += [it for it in wanted if (it.type, it.id, it.version) not in kept]
+            missing += [
+                reference
+                for reference in wanted
+                if (reference.type, reference.id, reference.version) not in kept
+            ]
         _reject_unknown(missing)
 
     async def _describe_shared_drugs(self) -> None:
-        written = {each.record: each.step.resource for each in self.changes}
+        written = {change.record: change.step.resource for change in self.changes}
         state = self._store.chain.state
-        for index, each in enumerate(self.changes):
-            posted = each.step.resource
+        for index, original in enumerate(self.changes):
+            posted = original.step.resource
             resource = posted and await with_shared_drug(self._context, posted, written)
             if resource != posted:
-                change = replace(each, content=canonical(resource), described=resource)
-                if stored := queries.record(state, each.record):
+                change = replace(original, content=canonical(resource), described=resource)
+                if stored := queries.record(state, original.record):
                     compare = partial(self._compared_by_size, change, stored)
                     change = await self._context.in_thread(compare)
                 self.changes[index] = change
@@ -393,28 +401,32 @@ class Transaction:
     async def _drop_unchanged(self) -> None:
         """Drops the updates that change nothing. The comparison reveals the stored content, so it
         is a read. Records that the caller may not read count as changed."""
-        updates = [each for each in self.changes if each.may_be_unchanged]
+        updates = [change for change in self.changes if change.may_be_unchanged]
         if not updates:
             return
-        outcomes = await self._context.read_stored([(each.record, None) for each in updates])
+        outcomes = await self._context.read_stored([(update.record, None) for update in updates])
         unchanged = {
-            each.step.entry.index: _written_result(
-                replace(each, version=stored.entry.version), stored.entry.timestamp_ms
+            update.step.entry.index: _written_result(
+                replace(update, version=stored.entry.version), stored.entry.timestamp_ms
             )
-            for each, stored in zip(updates, outcomes, strict=True)
+            for update, stored in zip(updates, outcomes, strict=True)
             if isinstance(stored, Opened)
-            and (stored.content, stored.entry.version) == (each.content, each.version - 1)
+            and (stored.content, stored.entry.version) == (update.content, update.version - 1)
         }
         self._results |= unchanged
-        self.changes = [each for each in self.changes if each.step.entry.index not in unchanged]
+        self.changes = [
+            change for change in self.changes if change.step.entry.index not in unchanged
+        ]
 
     async def _drop_stale_imports(self) -> None:
         """Drops the imported changes that could undo a later one. Their status is 304."""
         planned = tuple(self.changes)
-        for each in planned:
-            if await is_stale(self._context, each.step.entry, each.record, each.version - 1):
-                self._results[each.step.entry.index] = StepResult(each.step, 304, each.step.id)
-                self.changes.remove(each)
+        for change in planned:
+            if await is_stale(self._context, change.step.entry, change.record, change.version - 1):
+                self._results[change.step.entry.index] = StepResult(
+                    change.step, 304, change.step.id
+                )
+                self.changes.remove(change)
         if len(self.changes) < len(planned):  # What stays may refer to what is still deleted.
             await self._context.in_thread(partial(self._check_deletions, self.changes))
 
@@ -434,7 +446,7 @@ class Transaction:
             yield
         except FhirProblem, Rejected, Denied, Erased:
             if self._context.read_unlogged is None:
-                await self._context.logged({owner_of(each) for each in self._revealed})
+                await self._context.logged({owner_of(record) for record in self._revealed})
                 self._context.omitted.raise_if_unavailable()
             raise
 
@@ -455,10 +467,10 @@ class Transaction:
         new = self._new_record(entry, chosen)
         if self._is_repeatable:
             state = decoded(self._store.chain.state)
-            for each in person_of(state, chosen).merged(
+            for patient_id in person_of(state, chosen).merged(
                 chosen
             ):  # The patient may have been merged since.
-                record = new if each == chosen else self._new_record(entry, each)
+                record = new if patient_id == chosen else self._new_record(entry, patient_id)
                 if queries.record(state, record) is not None:
                     return record_id(record)
         return record_id(new)
@@ -483,36 +495,41 @@ class Transaction:
                 return self._store.chain.owner
 
     def _check_external_references(self, state: DecodedState, planned: Plan) -> None:
-        updates = {each.entry.index: each for each in planned.steps if each.action == "update"}
+        updates = {step.entry.index: step for step in planned.steps if step.action == "update"}
         missing = []
-        for each in planned.external:
-            if self._target_exists(state, each):
+        for reference in planned.external:
+            if self._target_exists(state, reference):
                 continue
-            if each.entry in updates and (record := self._record_of(updates[each.entry])):
-                self._dangling.setdefault(record, []).append(each)
+            if reference.entry in updates and (record := self._record_of(updates[reference.entry])):
+                self._dangling.setdefault(record, []).append(reference)
             else:
-                missing.append(each)
+                missing.append(reference)
         _reject_unknown(missing)
 
     def _check_deletions(self, changes: Sequence[_Change]) -> None:
         """Rejects deleting a record that this organization's records would still refer to. Records
         that the caller may not read do not count, because the rejection would reveal them."""
-        deletions = [each for each in changes if each.step.action == "delete"]
+        deletions = [change for change in changes if change.step.action == "delete"]
         if not deletions:
             return
-        changed = {each.record for each in changes}
-        used = {one for each in changes for one in referenced_records(each.step.resource)}
+        changed = {change.record for change in changes}
+        used = {target for change in changes for target in referenced_records(change.step.resource)}
         author, limit = self._store.chain.owner, len(changed) + 1
         with self._store.record_index.view(self._context.requester) as view:
-            for each in deletions:
-                fhir_id, where = record_id(each.record), each.step.entry.request_expression("url")
+            for deletion in deletions:
+                fhir_id, where = (
+                    record_id(deletion.record),
+                    deletion.step.entry.request_expression("url"),
+                )
                 stored = view.referrers(fhir_id, author, limit)
                 if fhir_id in used or not changed.issuperset(stored):
                     text = "other resources of this organization refer to the resource"
                     fix = "update or delete them first, or in the same transaction"
                     raise problem(409, "reference.in_use", text, where, code="conflict", fix=fix)
-                possible = view.referrers(owner_of(each.record).hex(), author, limit)
-                if other := next((it for it in possible if it not in changed), None):
+                possible = view.referrers(owner_of(deletion.record).hex(), author, limit)
+                if other := next(
+                    (referrer for referrer in possible if referrer not in changed), None
+                ):
                     name = record_id(other)
                     text = f"the resource {name} has too many references to rule out this one"
                     fix = "split, update or delete that resource in the same transaction"
@@ -560,7 +577,7 @@ class Transaction:
                 change = self._revision(state, step, chosen)
                 if change is not None:
                     self.changes.append(change)
-        self.changes = [_with_copy(stored, each, chosen) for each in self.changes]
+        self.changes = [_with_copy(stored, change, chosen) for change in self.changes]
 
     def _check_expected_patient(self, changes: Sequence[_Change]) -> None:
         """Rejects a write for anyone but the patient whom the caller expects, if any."""
@@ -569,11 +586,11 @@ class Transaction:
             return
         patient = to_pseudonym(named)
         expected = None if patient is None else self._patients.person(patient)
-        for each in changes:
-            if expected is None or self._patients.person(owner_of(each.record)) != expected:
+        for change in changes:
+            if expected is None or self._patients.person(owner_of(change.record)) != expected:
                 text = "the resource does not belong to the patient whom the request names"
                 fix = "correct the resource's subject or the patient's pseudonym"
-                where = each.step.entry.resource_expression
+                where = change.step.entry.resource_expression
                 raise problem(409, "patient.another_person", text, where, fix=fix)
 
     def _creation(self, step: Step, chosen: Mapping[bytes, bytes | None]) -> _Change:
@@ -687,16 +704,16 @@ class Transaction:
         return found[0] if found else None
 
     def _index_items(self, changes: Sequence[_Change], updated_ms: int) -> list[IndexItem]:
-        written = [each for each in changes if each.step.action != "delete"]
+        written = [change for change in changes if change.step.action != "delete"]
         with self._store.chain.snapshot() as state:
-            targets = {each.record: target_of(state, each.record) for each in written}
+            targets = {change.record: target_of(state, change.record) for change in written}
         item: list[IndexItem] = []
-        for each in written:
-            target, resource = targets[each.record], each.described or each.step.resource
+        for change in written:
+            target, resource = targets[change.record], change.described or change.step.resource
             assert target is not None, "a committed record is missing from the state"
             assert resource is not None, "a written resource must have content"
-            version = each.record, each.version, target.category, target.author, updated_ms
-            item.append(IndexItem(*version, resource, len(each.content)))
+            version = change.record, change.version, target.category, target.author, updated_ms
+            item.append(IndexItem(*version, resource, len(change.content)))
         return item
 
 
@@ -721,12 +738,14 @@ def _check_put_creates(steps: Sequence[Step]) -> None:
 def _check_identifiers(changes: Sequence[_Change]) -> None:
     """Rejects a resource with more identifiers than are indexed. It could match any identifier, so
     it would block every such condition on its type."""
-    for each in changes:
-        is_large = each.content.count(b"{") > VALUES_MAX  # This spares most writes the extraction.
-        if is_large and "identifier" in extract(each.step.resource or {}).cut:
+    for change in changes:
+        is_large = (
+            change.content.count(b"{") > VALUES_MAX
+        )  # This spares most writes the extraction.
+        if is_large and "identifier" in extract(change.step.resource or {}).cut:
             text = "the resource has too many identifiers to index"
             fix = f"keep at most {VALUES_MAX}, or fewer if they are long or have several types"
-            where = f"{each.step.entry.resource_expression}.identifier"
+            where = f"{change.step.entry.resource_expression}.identifier"
             raise problem(422, "search.partly_indexed", text, where, fix=fix)
 
 
@@ -736,7 +755,10 @@ def _stored_references(stored: Opened) -> set[tuple[str, str, str | None] | None
 
 def _reject_unknown(missing: Sequence[ExternalReference]) -> None:
     text = "the referenced resource does not exist on this server"
-    issues = [Issue("not-found", "reference.unknown", text, (each.expression,)) for each in missing]
+    issues = [
+        Issue("not-found", "reference.unknown", text, (reference.expression,))
+        for reference in missing
+    ]
     if (error := problem_for(422, issues)) is not None:
         raise error
 

@@ -61,7 +61,7 @@ class EntryWrites:
             resolved = resolve_references(context, entries)
             return Transaction(context, resolved, key_use=self._key_use(context))
 
-        if any(each.request and each.request.method == "PATCH" for each in self._entries):
+        if any(entry.request and entry.request.method == "PATCH" for entry in self._entries):
             is_stored = await context.in_thread(partial(self._is_stored, context))
             entries = await context.in_thread(targeted)
             updates = await as_updates(context, entries, is_applied=is_stored)
@@ -123,7 +123,8 @@ async def retry_lost_races[T](
 def _depends_on_lookup(entries: Sequence[Entry]) -> bool:
     """Returns whether a search, a client-assigned id or a patient number decides which records the
     bundle `entries` write. Blocking."""
-    requests = (each.request for each in entries if each.request)
+    requests = (entry.request for entry in entries if entry.request)
     return bool(lookups(entries)) or any(
-        each.type == "Patient" or client_ids.is_client_id(each.id or "") for each in requests
+        request.type == "Patient" or client_ids.is_client_id(request.id or "")
+        for request in requests
     )

@@ -281,13 +281,13 @@ def _extensions(request: web.Request) -> dict[str, str]:
     """Returns the standard JSON-LD prefixes and those in the `GS1-Extensions` request header."""
     declared = dict(names.STANDARD_PREFIXES)
     items = [
-        each.strip()
+        declaration.strip()
         for line in request.headers.getall("GS1-Extensions", [])
-        for each in line.split(",")
-        if each.strip()
+        for declaration in line.split(",")
+        if declaration.strip()
     ]
-    for each in items:
-        found = _EXTENSION.match(each)
+    for declaration in items:
+        found = _EXTENSION.match(declaration)
         if found is None or len(items) > EXTENSIONS_MAX:
             raise _wrong_header("GS1-Extensions", "comma-separated PREFIX=NAMESPACE pairs")
         declared[found[1]] = found[2]

@@ -28,7 +28,8 @@ def below(top: TopLevel) -> Handler:
     async def respond(context: RequestContext) -> web.Response:
         query = await context.in_thread(lambda: from_url(context.query, context.query_context))
         if top.parameter == "eventType" and any(
-            isinstance(each, OneOf) and each.facets == top.facets for each in query.criteria
+            isinstance(criterion, OneOf) and criterion.facets == top.facets
+            for criterion in query.criteria
         ):
             raise parameter_problem(
                 "epcis.event_type_twice", "the event type is already given in the path", "query"

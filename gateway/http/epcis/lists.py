@@ -49,7 +49,10 @@ class TopLevel:
 
 TOP_LEVEL: Final = (
     TopLevel(
-        "eventTypes", "eventType", ("eventType",), frozenset(each.value for each in EventType)
+        "eventTypes",
+        "eventType",
+        ("eventType",),
+        frozenset(event_type.value for event_type in EventType),
     ),
     TopLevel("epcs", "epc", ANY_EPC),
     TopLevel("bizSteps", "bizStep", ("bizStep",), BIZ_STEPS.words),
@@ -84,9 +87,9 @@ def _listed(
     """Responds with the identifiers or vocabulary terms in `found`, in the requested format.
     `following` is the position of the next page, or None on the last page."""
     shown, used = list[str](), dict[str, str]()
-    for each in found:
+    for identifier in found:
         text, prefix = names.shortened(
-            format_identifier(each, context.epc_format), context.declared_prefixes
+            format_identifier(identifier, context.epc_format), context.declared_prefixes
         )
         shown.append(text)
         if prefix is not None:

@@ -14,7 +14,7 @@ from node.api.auth.access import Scope
 
 
 async def listed(context: RequestContext) -> web.Response:
-    return _page(context, [each.to_json() for each in context.supply.queries.all()])
+    return _page(context, [query.to_json() for query in context.supply.queries.all()])
 
 
 async def create(context: RequestContext) -> web.Response:
@@ -61,7 +61,9 @@ async def subscribe(context: RequestContext) -> web.Response:
 async def subscriptions(context: RequestContext) -> web.Response:
     query = context.supply.queries.get(_name(context))
     kept = context.supply.subscriptions
-    return _page(context, [kept.to_json(each) for each in kept.of_query(query.name)])
+    return _page(
+        context, [kept.to_json(subscription) for subscription in kept.of_query(query.name)]
+    )
 
 
 async def subscription(context: RequestContext) -> web.Response:

@@ -39,8 +39,8 @@ _COLLECTION: Final[dict[str, Any]] = {
     },
     "required": ["@context", "type", "member"],
 }
-_BODY: Final = tuple(Media(each, _OBJECT) for each in JSON_TYPES)
-_DOCUMENT: Final = tuple(Media(each, _OBJECT) for each in CAPTURE_TYPES)
+_BODY: Final = tuple(Media(media_type, _OBJECT) for media_type in JSON_TYPES)
+_DOCUMENT: Final = tuple(Media(media_type, _OBJECT) for media_type in CAPTURE_TYPES)
 _DISCOVERY_HEADERS: Final = {
     **VERSION_HEADERS,
     "GS1-EPCIS-Min": VERSION,
@@ -57,7 +57,11 @@ _CAPTURE_HEADERS: Final = {**LIMIT_HEADERS, "GS1-Capture-Error-Behaviour": "all"
 def _responses(
     status: int, description: str, schema: dict[str, Any] = _OBJECT
 ) -> tuple[ResponseSpec, ...]:
-    return (ResponseSpec(status, description, tuple(Media(each, schema) for each in JSON_TYPES)),)
+    return (
+        ResponseSpec(
+            status, description, tuple(Media(media_type, schema) for media_type in JSON_TYPES)
+        ),
+    )
 
 
 _FOUND: Final = _responses(200, "the requested resource")
@@ -113,7 +117,7 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
     responses: Sequence[ResponseSpec] = _FOUND,
     body: Sequence[Media] = (),
 ) -> Route:
-    media_types = [each.media_type for each in responses[0].media] or JSON_TYPES
+    media_types = [media.media_type for media in responses[0].media] or JSON_TYPES
     return Route(
         method,
         BASE + path,
@@ -134,15 +138,17 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
 def _below(top: TopLevel) -> list[Route]:
     """Returns the three routes of a top-level EPCIS resource, such as `/bizSteps`,
     `/bizSteps/{bizStep}` and `/bizSteps/{bizStep}/events`."""
-    one = f"/{top.path}/{{{top.parameter}}}"
+    member_path = f"/{top.path}/{{{top.parameter}}}"
     kind = top.parameter[0].upper() + top.parameter[1:]
     work = lists.epcs if top.parameter == "epc" else lists.listing(top)
     return [
         _route("GET", f"/{top.path}", f"list{kind}s", f"List {top.path}", work, _QUERY, _NAMES),
-        _route("GET", one, f"get{kind}", "List subresources", lists.member(top), _QUERY, _NAMES),
+        _route(
+            "GET", member_path, f"get{kind}", "List subresources", lists.member(top), _QUERY, _NAMES
+        ),
         _route(
             "GET",
-            f"{one}/events",
+            f"{member_path}/events",
             f"list{kind}Events",
             f"Query events by {top.parameter}",
             events.below(top),

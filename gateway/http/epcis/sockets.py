@@ -88,14 +88,14 @@ async def subscribe(context: RequestContext, name: str) -> web.StreamResponse:
         ]
         try:
             done, _ = await asyncio.wait(jobs, return_when=asyncio.FIRST_COMPLETED)
-            for each in done:
-                each.result()
+            for job in done:
+                job.result()
         except Problem, ConnectionError, TimeoutError:
             # The caller lost access or disconnected. Closing the socket is the only response.
             pass
         finally:
-            for each in jobs:
-                each.cancel()
+            for job in jobs:
+                job.cancel()
             await asyncio.gather(*jobs, return_exceptions=True)
             await socket.close(code=WSCloseCode.GOING_AWAY)
     return socket

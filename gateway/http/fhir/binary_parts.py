@@ -123,8 +123,8 @@ class BinaryParts:
 
 def _decoded(text: bytes) -> tuple[bytes, bytes]:
     """Decodes JSON-escaped base64. Returns the bytes and any incomplete text left at the end."""
-    for each in _WHITE_SPACE:
-        text = text.replace(each, b"")
+    for space in _WHITE_SPACE:
+        text = text.replace(space, b"")
     text = text.replace(b"\\/", b"/")
     size = len(text.removesuffix(b"\\")) // 4 * 4
     try:

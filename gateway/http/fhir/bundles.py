@@ -90,7 +90,7 @@ async def bundle(context: RequestContext) -> Resource:
         if error.code not in _SIZE_FIXES:
             raise
         failure = errors.to_problem(error)
-        issues = (replace(each, fix=_SIZE_FIXES[error.code]) for each in failure.issues)
+        issues = (replace(issue, fix=_SIZE_FIXES[error.code]) for issue in failure.issues)
         raise FhirProblem(failure.status, *issues, headers=failure.headers) from error
 
 
@@ -111,8 +111,8 @@ async def _execute(context: RequestContext) -> Resource:
 async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[EntryResponse]:
     """Executes the FHIR transaction `parsed`: commits its writes, then runs its reads. A failed
     read cannot undo the commit, so it fails the whole request only if there are no writes."""
-    read_entries = [each for each in parsed.entries if each.request and each.request.is_read]
-    writes = [each for each in parsed.entries if each.request and not each.request.is_read]
+    read_entries = [entry for entry in parsed.entries if entry.request and entry.request.is_read]
+    writes = [entry for entry in parsed.entries if entry.request and not entry.request.is_read]
     if not writes:
         await context.in_thread(lambda: _check_allowed(context, read_entries))
         return await _Batch(context, is_atomic=True).run(read_entries)
@@ -122,8 +122,8 @@ async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[E
         raise
     except Exception as error:
         raise _for_bundle(errors.to_problem(error)) from error
-    responses = {each.step.entry.index: _response(context, each) for each in done}
-    targets = {each.step.entry.index: f"{each.step.type}/{each.fhir_id}" for each in done}
+    responses = {result.step.entry.index: _response(context, result) for result in done}
+    targets = {result.step.entry.index: f"{result.step.type}/{result.fhir_id}" for result in done}
     names = EntryNames(writes)
 
     def bound(entry: Entry) -> Entry:
@@ -141,8 +141,8 @@ async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[E
 
     bound_entries = await context.in_thread(lambda: list(map(bound, read_entries)))
     read = await _Batch(context).run(bound_entries)
-    responses |= {entry.index: each for entry, each in zip(read_entries, read, strict=True)}
-    return [responses[each.index] for each in parsed.entries]
+    responses |= {entry.index: response for entry, response in zip(read_entries, read, strict=True)}
+    return [responses[entry.index] for entry in parsed.entries]
 
 
 async def _write(context: RequestContext, entries: Sequence[Entry]) -> list[StepResult]:
@@ -155,20 +155,20 @@ async def _write(context: RequestContext, entries: Sequence[Entry]) -> list[Step
 
 def _for_bundle(error: FhirProblem) -> FhirProblem:
     """Returns a copy of `error` in which every issue has `Bundle` as its error location."""
-    issues = (replace(each, expression=("Bundle",)) for each in error.issues)
+    issues = (replace(issue, expression=("Bundle",)) for issue in error.issues)
     return FhirProblem(error.status, *issues, headers=error.headers)
 
 
 def _check_allowed(context: RequestContext, entries: Sequence[Entry]) -> None:
-    for each in entries:
-        request = each.request
+    for entry in entries:
+        request = entry.request
         assert request is not None, "a validated bundle entry must have a request"
         if request.is_read:
-            _interaction(context, each)
+            _interaction(context, entry)
         else:
-            _check_type(each)
+            _check_type(entry)
             context.caller.require(
-                _LETTERS[request.method], request.type, each.request_expression("url")
+                _LETTERS[request.method], request.type, entry.request_expression("url")
             )
 
 

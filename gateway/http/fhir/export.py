@@ -85,13 +85,15 @@ async def start(context: RequestContext) -> web.Response:
 
 def _types(context: RequestContext, named: str | None) -> frozenset[str]:
     if named is None:
-        return frozenset(each for each in SUPPORTED if context.caller.may("r", each))
-    types = frozenset(each.strip() for each in named.split(","))
+        return frozenset(
+            resource_type for resource_type in SUPPORTED if context.caller.may("r", resource_type)
+        )
+    types = frozenset(name.strip() for name in named.split(","))
     if not types <= SUPPORTED.keys():
         text, fix = "this gateway does not support one of the types", "see /fhir/R4/metadata"
         raise problem(400, "fhir.unknown_type", text, "http._type", code="not-supported", fix=fix)
-    for each in sorted(types):
-        context.caller.require("r", each, "http._type")
+    for resource_type in sorted(types):
+        context.caller.require("r", resource_type, "http._type")
     return types
 
 
@@ -108,7 +110,9 @@ async def status(context: RequestContext) -> web.Response:
         "transactionTime": instant(job.at_ms),
         "request": job.url,
         "requiresAccessToken": True,
-        "output": [{"type": it, "url": f"{url}/{it}"} for it in sorted(job.files) if it != DELETED],
+        "output": [
+            {"type": name, "url": f"{url}/{name}"} for name in sorted(job.files) if name != DELETED
+        ],
         "deleted": [{"type": "Bundle", "url": f"{url}/{DELETED}"}] if DELETED in job.files else [],
         "error": [{"type": "OperationOutcome", "url": f"{url}/{ERRORS}"}] if errors else [],
     }
@@ -125,8 +129,8 @@ async def download(context: RequestContext) -> web.StreamResponse:
     job, name = _job(context), context.call.arguments["file"]
     if not job.is_complete or job.failure or (name != ERRORS and name not in job.files):
         raise _unknown()
-    for each in {DELETED: sorted(job.types), ERRORS: []}.get(name, [name]):
-        context.caller.require("r", each, "http.file")
+    for resource_type in {DELETED: sorted(job.types), ERRORS: []}.get(name, [name]):
+        context.caller.require("r", resource_type, "http.file")
     files = _Files(context, job)
     chunks = files.errors() if name == ERRORS else files.resources(job.files[name])
     return await stream_response(context, {"Content-Type": NDJSON}, chunks)
@@ -195,7 +199,7 @@ class _Files:
             )
             _job(context)  # The job may have ended while the records were read.
             del waiting[:count]
-            resources = ((line, self._resource(line, it)) for line, it in outcomes.items())
+            resources = ((line, self._resource(line, opened)) for line, opened in outcomes.items())
             yield await context.in_thread(partial(self._encode, resources))
 
     def _resource(self, line: Listed, opened: Opened | ReadError) -> Resource:
@@ -221,12 +225,12 @@ class _Files:
     async def errors(self) -> AsyncIterator[bytes]:
         """Yields the export's error file: an OperationOutcome for each of the job's warnings, and
         for each record that had to be left out."""
-        yield b"".join(canonical(outcome([each])) + b"\n" for each in self._job.notices)
+        yield b"".join(canonical(outcome([notice])) + b"\n" for notice in self._job.notices)
         for issue, file in self._job.omitted.items():
             lines = await self._lines(file)
             while page := list(islice(lines, PAGE)):
                 _job(self._context)
-                texts = [f"record {it.record.hex()} was omitted: {issue.text}" for it in page]
+                texts = [f"record {line.record.hex()} was omitted: {issue.text}" for line in page]
                 outcomes = [outcome([replace(issue, text=text)]) for text in texts]
                 yield await self._context.in_thread(
                     partial(self._encode, zip(page, outcomes, strict=True))
@@ -245,9 +249,9 @@ class _Files:
         """Replaces each `Patient/PSEUDONYM` reference in `value` with one to the exported Patient
         resource, because only this gateway can resolve a pseudonym."""
         if isinstance(value, dict):
-            return {name: self._resolved(each) for name, each in value.items()}
+            return {name: self._resolved(member) for name, member in value.items()}
         if isinstance(value, list):
-            return [self._resolved(each) for each in value]
+            return [self._resolved(element) for element in value]
         found = _PSEUDONYM.fullmatch(value) if isinstance(value, str) else None
         record = found and self._job.patients.get(bytes.fromhex(found[1]))
         return f"Patient/{record.hex()}" if record else value

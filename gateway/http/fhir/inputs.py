@@ -23,7 +23,7 @@ async def inputs_of(context: RequestContext, known: Collection[str]) -> Inputs:
     if sum(len(value) for _, value in pairs) > QUERY_CHARACTERS_MAX:
         raise _wrong_parameter(f"the parameters exceed {QUERY_CHARACTERS_MAX} characters")
     values: dict[str, str] = {}
-    for name, value in (each for each in pairs if each[1]):
+    for name, value in (pair for pair in pairs if pair[1]):
         if name not in known:
             raise unknown_parameter()
         if name in values and name not in _LISTS:
@@ -36,7 +36,7 @@ def _posted(body: Value) -> list[tuple[str, str]]:
     sent = as_resource(body, "Parameters").get("parameter", [])
     if not isinstance(sent, list) or len(sent) > PARAMETERS_MAX:
         raise _wrong_parameter(f"expected a list of at most {PARAMETERS_MAX} parameters")
-    return [_pair(each) for each in sent]
+    return [_pair(parameter) for parameter in sent]
 
 
 def _pair(parameter: Value) -> tuple[str, str]:

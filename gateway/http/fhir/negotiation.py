@@ -53,7 +53,7 @@ def check_format(request: web.Request) -> None:
 def accepts(request: web.Request, media_types: frozenset[str]) -> bool:
     """Returns whether the Accept header is empty or includes one of `media_types`."""
     weights = _weights(request, "Accept")
-    return not weights or any(weights.get(each) for each in media_types)
+    return not weights or any(weights.get(media_type) for media_type in media_types)
 
 
 def accepts_gzip(request: web.Request) -> bool:
@@ -65,7 +65,7 @@ def accepts_gzip(request: web.Request) -> bool:
 def check_binary_format(request: web.Request) -> None:
     """Raises `FhirProblem` (406) if the client asks for a Binary in an unsupported FHIR format."""
     named = _weights(request, "Accept")
-    if "_format" in request.query or all("fhir" in each for each in named):
+    if "_format" in request.query or all("fhir" in media_type for media_type in named):
         check_format(request)
 
 
@@ -74,7 +74,11 @@ def wants_resource(request: web.Request, media_type: str) -> bool:
     binary.html#rest). `media_type` is the type of the raw bytes."""
     weights = _weights(request, "Accept")
     own = media_type.partition(";")[0].strip().lower()
-    weight = max(weights.get(each, 0) for each in JSON_TYPES if each == FHIR_JSON or each != own)
+    weight = max(
+        weights.get(media_type, 0)
+        for media_type in JSON_TYPES
+        if media_type == FHIR_JSON or media_type != own
+    )
     return "_format" in request.query or (weight > 0 and weight >= weights.get(own, 0))
 
 
@@ -83,7 +87,11 @@ def _weights(request: web.Request, header: str) -> dict[str, float]:
     weights: dict[str, float] = {}
     for item in ",".join(request.headers.getall(header, [])).split(","):
         name, *parameters = (part.strip().lower() for part in item.split(";"))
-        given = [each[2:] for each in parameters if re.fullmatch(r"q=[01](\.[0-9]*)?", each)]
+        given = [
+            parameter[2:]
+            for parameter in parameters
+            if re.fullmatch(r"q=[01](\.[0-9]*)?", parameter)
+        ]
         if name:
             weights[name] = max(weights.get(name, 0), float(given[0]) if given else 1)
     return weights
@@ -93,8 +101,8 @@ def prefer_of(request: web.Request) -> Prefer:
     """Parses the `Prefer` header, ignoring unknown preferences (RFC 7240)."""
     named: dict[str, str] = {}
     for line in request.headers.getall("Prefer", []):
-        for each in re.split("[,;]", line):
-            name, _, value = each.partition("=")
+        for preference in re.split("[,;]", line):
+            name, _, value = preference.partition("=")
             named.setdefault(name.strip().lower(), value.strip().strip('"'))
     returns = named.get("return")
     known = {word.lower(): word for word in get_args(ReturnPreference)}
@@ -112,7 +120,7 @@ def purpose_of(request: web.Request) -> Purpose:
     requested = request.headers.getall(PURPOSE_HEADER, [])
     if not requested:
         return DEFAULT_PURPOSE
-    purposes: Mapping[str, Purpose] = {each: each for each in get_args(Purpose)}
+    purposes: Mapping[str, Purpose] = {purpose: purpose for purpose in get_args(Purpose)}
     if len(requested) > 1 or requested[0].strip() not in purposes:
         raise problem(
             400,
@@ -170,7 +178,7 @@ def _versions(request: web.Request, header: str) -> tuple[int, ...] | None:
     if not lines or [line.strip() for line in lines] == ["*"]:
         return None
     expression = f"http.{header.lower()}"
-    return tuple(version_in(each, expression) for line in lines for each in line.split(","))
+    return tuple(version_in(tag, expression) for line in lines for tag in line.split(","))
 
 
 def _wrong_etag(expression: str) -> FhirProblem:

@@ -50,14 +50,19 @@ def _statement(
     """Returns the CapabilityStatement as (JSON, gzipped JSON), cached since anyone can fetch it."""
     parameters = {name: _parameters(name) for name in SUPPORTED}
     includes = {
-        name: [f"{name}:{each.name}" for each in found if each.kind == "reference"]
+        name: [f"{name}:{parameter.name}" for parameter in found if parameter.kind == "reference"]
         for name, found in parameters.items()
     }
     stored = sorted(SUPPORTED.keys() - LEDGER_TYPES)
-    links = [(name, it) for name in stored for it in parameters[name] if it.kind == "reference"]
+    links = [
+        (name, parameter)
+        for name in stored
+        for parameter in parameters[name]
+        if parameter.kind == "reference"
+    ]
     reverse_includes = {
         name: ["Provenance:target"]
-        + [f"{source}:{each.name}" for source, each in links if leads_to(each, name)]
+        + [f"{source}:{parameter.name}" for source, parameter in links if leads_to(parameter, name)]
         for name in stored
     }
     statement = capability_statement(
@@ -125,8 +130,8 @@ def _mode(context: RequestContext) -> str:
 def _from_parameters(parameters: Resource, mode: str) -> tuple[Resource, str]:
     found: Value = None
     members = parameters.get("parameter")
-    for index, each in enumerate(members if isinstance(members, list) else []):
-        match each:
+    for index, parameter in enumerate(members if isinstance(members, list) else []):
+        match parameter:
             case {"name": "resource", "resource": inner}:
                 found = inner
             case {"name": "mode", "valueCode": str(code)} if code in _MODES:

@@ -63,9 +63,9 @@ READ_INTERACTIONS: Final = (
         )
     ),
     *(
-        each
+        interaction
         for path, name in (("/Patient/{id}", "readSummary"), ("/Patient", "findSummary"))
-        for each in _operation(
+        for interaction in _operation(
             ReadInteraction(
                 f"{path}/$summary",
                 name,

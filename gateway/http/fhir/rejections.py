@@ -54,7 +54,7 @@ def as_write_handler(write: _Work) -> Callable[[Call], Awaitable[web.StreamRespo
 
 
 async def _follow_entries(context: RequestContext, entries: Any) -> None:
-    statuses = [int(each["response"]["status"][:3]) for each in entries]
+    statuses = [int(entry["response"]["status"][:3]) for entry in entries]
     final = set(filter(_is_final, set(statuses)))
     failed = {
         position: _issue(entries[position]["response"])

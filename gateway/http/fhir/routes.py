@@ -54,7 +54,7 @@ _ID: Final = _path("id", r"^[A-Za-z0-9\-.]{1,64}$", "The resource id.")
 _VERSION: Final = _path("version", "^[1-9][0-9]{0,9}$", "The version id.")
 _FILE: Final = _path("file", "^[A-Za-z]{1,64}$", "The file, as the manifest names it.")
 
-_JSON_BODY: Final = tuple(Media(each, _RESOURCE) for each in JSON_TYPES)
+_JSON_BODY: Final = tuple(Media(media_type, _RESOURCE) for media_type in JSON_TYPES)
 _FOUND: Final = ResponseSpec(
     200, "the requested resource or bundle", (Media(FHIR_JSON, _RESOURCE),)
 )
@@ -71,8 +71,8 @@ _BINARY: Final = ResponseSpec(
     (Media(FHIR_JSON, _RESOURCE), Media("*/*", _OCTETS)),
 )
 _PATCH_BODY: Final = tuple(
-    Media(each, {"type": "array", "items": _OBJECT} if each == JSON_PATCH else _OBJECT)
-    for each in writes.PATCH_TYPES
+    Media(media_type, {"type": "array", "items": _OBJECT} if media_type == JSON_PATCH else _OBJECT)
+    for media_type in writes.PATCH_TYPES
 )
 
 
@@ -87,7 +87,9 @@ def _route(  # noqa: PLR0913, PLR0917 - one row of the route table
     body: tuple[Media, ...] = (),
 ) -> Route:
     parameters = tuple(
-        each for each in (_COMPARTMENT, _TYPE, _ID, _VERSION, _FILE) if f"{{{each.name}}}" in path
+        parameter
+        for parameter in (_COMPARTMENT, _TYPE, _ID, _VERSION, _FILE)
+        if f"{{{parameter.name}}}" in path
     )
     return Route(
         method,
@@ -122,7 +124,9 @@ def _read_route(interaction: ReadInteraction) -> Route:
         (_FOUND, _UNCHANGED) if interaction.work is reads.read else (_FOUND,),
         body if interaction.method == "POST" else (),
     )
-    return replace(route, aliases=(*route.aliases, *(BASE + each for each in interaction.aliases)))
+    return replace(
+        route, aliases=(*route.aliases, *(BASE + alias for alias in interaction.aliases))
+    )
 
 
 def _with_conditional(route: Route) -> tuple[Route, Route]:

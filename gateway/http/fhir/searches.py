@@ -38,7 +38,7 @@ async def search_compartment(context: RequestContext) -> Resource:
         types, pairs = _without_types(pairs)
         types = types or searchable_types(context, "patient")
     name = _patient_parameter(types[0]) if len(types) == 1 else "patient"
-    if not all(find_parameter(each, name) for each in types):
+    if not all(find_parameter(searched_type, name) for searched_type in types):
         text = "a requested type cannot be searched by patient, or must be searched by itself"
         raise problem(400, "search.unsupported", text, "http.type", code="not-supported")
     patient = arguments["id"] if name == "_id" else f"Patient/{arguments['id']}"
@@ -90,7 +90,10 @@ def searchable_types(context: RequestContext, parameter: str = "_id") -> list[st
 
 def _without_types(pairs: Sequence[tuple[str, str]]) -> tuple[list[str], list[tuple[str, str]]]:
     named = (
-        each for name, value in pairs if name == "_type" and value for each in value.split(",")
+        type_name
+        for name, value in pairs
+        if name == "_type" and value
+        for type_name in value.split(",")
     )
-    types = [known_type(each, "http._type") for each in dict.fromkeys(named)]
-    return types, [each for each in pairs if each[0] != "_type"]
+    types = [known_type(type_name, "http._type") for type_name in dict.fromkeys(named)]
+    return types, [pair for pair in pairs if pair[0] != "_type"]

@@ -147,7 +147,7 @@ async def _existing(context: RequestContext, result: StepResult) -> web.Response
     """Responds with 200 to a conditional create that found a match (FHIR R4 §3.1.0.8.1). The body
     has the existing resource only if the caller may read or search its type."""
     assert result.fhir_id is not None, "a matched resource must have an id"
-    may_see = any(context.caller.may(each, result.step.type) for each in "rs")
+    may_see = any(context.caller.may(permission, result.step.type) for permission in "rs")
     if context.prefer.returns == "minimal" or not may_see:
         url = f"{context.caller.base}/{result.step.type}/{result.fhir_id}"
         return web.Response(status=200, headers={"Location": url})

@@ -138,7 +138,9 @@ class _Run:
                 grantees = (self._store.chain.owner, job.requester.principal)
                 keys = (key for key, _ in ACTIVE_CONSENTS.scan(state))
                 named = {owner_of(key) for key in keys if key[OWNER_BYTES:] in grantees}
-                patients = {one for each in named for one in person_of(state, each).ids}
+                patients = {
+                    patient_id for patient in named for patient_id in person_of(state, patient).ids
+                }
             self._waiting = sorted(patients | job.registered, reverse=True)
             if job.since_ms is not None:
                 changes = ChangesSince(state, self._chain, job.requester, job.since_ms)
@@ -202,7 +204,7 @@ class _Run:
                 self._job.notices.append(FULL_EXPORT_NEEDED)
 
     def _current(self, records: Sequence[bytes]) -> list[Listed]:
-        entries = ((each, queries.record(self._chain.state, each)) for each in records)
+        entries = ((record, queries.record(self._chain.state, record)) for record in records)
         return [
             Listed(record, entry.version, b"")
             for record, entry in entries
@@ -211,7 +213,7 @@ class _Run:
 
     async def _sort(self, listed: list[Listed]) -> None:
         job = self._job
-        await self._chain.in_thread(lambda: listed.sort(key=lambda it: job.rank(it.record)))
+        await self._chain.in_thread(lambda: listed.sort(key=lambda line: job.rank(line.record)))
         while listed:
             count, outcomes = await self._store.reader.reopen(
                 job.requester, listed, partial(is_included, job)
@@ -241,9 +243,15 @@ class _Run:
                 job.patients[owner] = line.record
             if not (is_public or owner in self._new or opened.entry.timestamp_ms > self._since_ms):
                 return
-            named = (bytes.fromhex(it.decode()) for it in _RECORD_ID.findall(opened.content))
-            public = {it for it in named if owner_of(it) in self._organizations} - self._shared
-            self._shared.update(it for it in public if queries.record(self._chain.state, it))
+            named = (
+                bytes.fromhex(hex_id.decode()) for hex_id in _RECORD_ID.findall(opened.content)
+            )
+            public = {
+                record for record in named if owner_of(record) in self._organizations
+            } - self._shared
+            self._shared.update(
+                record for record in public if queries.record(self._chain.state, record)
+            )
         if kind in job.types:
             self._add(job.files.setdefault(DELETED if is_deleted else kind, File()), line)
 

@@ -98,7 +98,9 @@ class Exports:
         try:
             while True:
                 await asyncio.sleep(SWEEP_S)
-                for service in [each for each in self._jobs if self.job_of(each) is None]:
+                for service in [
+                    principal for principal in self._jobs if self.job_of(principal) is None
+                ]:
                     self.end(service)
         finally:
             tasks = [task for _, task in self._jobs.values()]

@@ -52,7 +52,7 @@ class Pseudonymizer:
         if is_ledgers(value) if "resourceType" in value else is_extension:
             return None
         kept = {name: self._member(value, name) for name in value}
-        return {name: each for name, each in kept.items() if each is not None} or None
+        return {name: member for name, member in kept.items() if member is not None} or None
 
     def _member(self, parent: dict[str, Value], name: str) -> Value:
         value, system = parent[name], str(parent.get("system"))
@@ -68,15 +68,15 @@ class Pseudonymizer:
             return hashed(self.key, f"code {value}")
         if not isinstance(value, list):
             return self.apply(value)
-        items = [self.apply(each) for each in value if not isinstance(each, list)]
-        kept: list[Value] = [each for each in items if each is not None]
+        items = [self.apply(element) for element in value if not isinstance(element, list)]
+        kept: list[Value] = [element for element in items if element is not None]
         # A repeating primitive and its extensions are two lists that are matched by position.
         is_aligned = name.startswith("_") or f"_{name}" in parent
         return (items if is_aligned else kept) if kept else None
 
     def _base64(self, found: re.Match[str]) -> str:
         starts = (found[0][at : at + 24] for at in range(_PREFIX_MAX + 1))
-        return self._replaced(found[0], (b64decode(it, b"-.") for it in starts)) or found[0]
+        return self._replaced(found[0], (b64decode(start, b"-.") for start in starts)) or found[0]
 
     def _hex(self, found: re.Match[str]) -> str:
         last = len(found[1]) - 32
@@ -88,7 +88,7 @@ class Pseudonymizer:
         """Returns a keyed hash to replace `text` if it contains a ledger id, or else None. `starts`
         has the decoded bytes at each offset where an id could begin. An id is recognized by the
         known owner ID at its start."""
-        for named in (each[:OWNER_BYTES] for each in starts):
+        for named in (start[:OWNER_BYTES] for start in starts):
             if named == self.owner or queries.organization_of_owner(self.state, named):
                 return hashed(self.key, text)
             if queries.principal(self.state, named):

@@ -35,7 +35,7 @@ async def former_doses(context: Context, progress: Progress, tags_of: TagsOf) ->
         return {}
     keys, tags = tag_keys(chain.wallet), await tags_of(list(given))
     found = await context.in_thread(lambda: patients_of(keys, tags, list(holders)))
-    return {record: given[it] for it in sorted(found) for record in holders[found[it]]}
+    return {record: given[number] for number in sorted(found) for record in holders[found[number]]}
 
 
 def may_see_doses(context: Context, ids: Sequence[bytes], patients: Sequence[bytes]) -> bool:

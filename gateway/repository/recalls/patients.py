@@ -86,7 +86,7 @@ async def affected_patients(
         people, rejected, gaps = await read_goods(partial(search, doses))
     page, records = people[:limit], list[bytes]()
     for person in page:
-        allowed = [each.record for each in person.matches if context.caller.may("rs", each.type)]
+        allowed = [match.record for match in person.matches if context.caller.may("rs", match.type)]
         records += [*allowed, *person.patients] if allowed and not person.is_withheld else ()
     opened = await open_and_index(context, list(dict.fromkeys(records)))
 
@@ -94,10 +94,10 @@ async def affected_patients(
         with context.store.chain.snapshot() as state:
             answer = ACKNOWLEDGMENT.get(state, searched.recall, context.store.chain.owner)
         since_ms = answer.acknowledged_ms if answer else NEVER
-        rows = (_row(context.store.record_index, each, opened, since_ms) for each in page)
+        rows = (_row(context.store.record_index, person, opened, since_ms) for person in page)
         return AffectedPatients(
-            tuple(each for each in rows if each.records),
-            sum(match.record not in opened for each in page for match in each.matches),
+            tuple(row for row in rows if row.records),
+            sum(match.record not in opened for person in page for match in person.matches),
             page[-1].token if len(people) > limit else None,
             gaps=gaps,
             rejected=rejected,
@@ -189,13 +189,17 @@ def _people(
     # A page token must not reveal a patient whose records the caller may not read.
     key = store.vault.derive(b"recall pages")
     hashes = {ids: hmac.digest(key, recall + ids[0], "sha256").hex() for ids in by_ids}
-    places = {f"{ids not in recorded:d}{it[1:_PLACE_DIGITS]}": ids for ids, it in hashes.items()}
+    places = {
+        f"{ids not in recorded:d}{digest[1:_PLACE_DIGITS]}": ids for ids, digest in hashes.items()
+    }
     tokens, listed = {}, hmac.new(key, recall, "sha256")
     for place, ids in sorted(places.items()):
-        listed.update(b"".join((*ids, *(it.record for it in by_ids[ids]))))
+        listed.update(b"".join((*ids, *(match.record for match in by_ids[ids]))))
         tokens[place + listed.hexdigest()[_PLACE_DIGITS:]] = ids
     people = []
-    for token in [it for it in tokens if it[:_PLACE_DIGITS] > after[:_PLACE_DIGITS]][:limit]:
+    for token in [token for token in tokens if token[:_PLACE_DIGITS] > after[:_PLACE_DIGITS]][
+        :limit
+    ]:
         ids = tokens[token]
         patients = store.record_index.own_of_type(ids, "Patient")
         is_withheld = ids not in recorded and not may_see_doses(context, ids, patients)
@@ -214,35 +218,45 @@ def _people(
 
 def _serials(index: RecordIndex) -> Serials:
     found = index.with_goods([(WITHOUT_GTIN, "true")])
-    return Serials(it for _, entry in found for it in entry.goods)
+    return Serials(goods for _, entry in found for goods in entry.goods)
 
 
 def _row(
     index: RecordIndex, person: _Person, opened: Mapping[bytes, Opened], since_ms: int
 ) -> AffectedPatient:
     records = []
-    for match in (each for each in person.matches if each.record in opened):
+    for match in (match for match in person.matches if match.record in opened):
         written_ms = opened[match.record].entry.timestamp_ms
         if "former_number" in match.cautions:
             written_ms = match.changed_ms
         is_new = max(written_ms, match.changed_ms) >= since_ms
         reference = f"{match.type}/{match.record.hex()}"
         records.append(AffectedRecord(reference, *match.goods, match.cautions, written_ms, is_new))
-    patients = [resource_of(opened[each]) for each in person.patients if each in opened]
-    identifiers = (it for each in patients for _, it in objects_at(each, ("identifier",)))
-    numbers = tuple(dict.fromkeys(str(it["value"]) for it in identifiers if "value" in it))
+    patients = [resource_of(opened[record]) for record in person.patients if record in opened]
+    identifiers = (
+        identifier for patient in patients for _, identifier in objects_at(patient, ("identifier",))
+    )
+    numbers = tuple(
+        dict.fromkeys(
+            str(identifier["value"]) for identifier in identifiers if "value" in identifier
+        )
+    )
     # A tag has no identifier system, so a number that is not unique may mean someone else.
-    holders = {it: index.own_with_token("Patient", "identifier", it, (b"",)) for it in numbers}
-    unique = (it for it in numbers if holders[it] <= set(person.patients))
-    spellings = dict.fromkeys(each for it in unique for each in (it, it.strip()))
-    aliases = (*(each.hex() for each in person.ids), *spellings)
+    holders = {
+        number: index.own_with_token("Patient", "identifier", number, (b"",)) for number in numbers
+    }
+    unique = (number for number in numbers if holders[number] <= set(person.patients))
+    spellings = dict.fromkeys(
+        spelling for number in unique for spelling in (number, number.strip())
+    )
+    aliases = (*(patient_id.hex() for patient_id in person.ids), *spellings)
     name = _name(patients[0]) if patients else ""
     return AffectedPatient(person.ids[0], name, numbers, tuple(records), aliases)
 
 
 def _name(patient: Resource) -> str:
-    names = [each for _, each in objects_at(patient, ("name",))]
-    name = min(names, key=lambda each: each.get("use") in ("old", "maiden"), default={})
+    names = [name for _, name in objects_at(patient, ("name",))]
+    name = min(names, key=lambda name: name.get("use") in ("old", "maiden"), default={})
     given = name.get("given")
     parts = [*(given if isinstance(given, list) else ()), name.get("family")]
-    return " ".join(str(each) for each in parts if each) or str(name.get("text", ""))
+    return " ".join(str(part) for part in parts if part) or str(name.get("text", ""))

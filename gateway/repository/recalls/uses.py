@@ -177,11 +177,11 @@ def _parents(index: RecordIndex, match: Match, entry: Entry) -> list[tuple[Match
     """Returns the devices that a matching one is part of, because a procedure may name only those.
     They must have the same owner, or one record could list all the patients of a shared console."""
     targets = map(bytes.fromhex, entry.targets if entry.type == "Device" else ())
-    owned = [it for it in targets if owner_of(it) == owner_of(match.record)]
+    owned = [target for target in targets if owner_of(target) == owner_of(match.record)]
     unsure = match._replace(cautions=_doubted(match.cautions), is_parent=True)
     found = index.entries(owned, "Device") if owned else {}
-    return [(unsure.used_by(record, it), it) for record, it in found.items()]
+    return [(unsure.used_by(record, device), device) for record, device in found.items()]
 
 
 def _doubted(cautions: Cautions) -> Cautions:
-    return (*(it for it in cautions if it != "lot_unknown"), "lot_unknown")
+    return (*(caution for caution in cautions if caution != "lot_unknown"), "lot_unknown")

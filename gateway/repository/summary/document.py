@@ -20,7 +20,8 @@ from gateway.repository.summary.text import dosage_lines, texts
 
 IPS: Final = "http://hl7.org/fhir/uv/ips"
 PROFILES: Final = tuple(
-    f"{IPS}/StructureDefinition/{it}-uv-ips" for it in ("Bundle", "Composition")
+    f"{IPS}/StructureDefinition/{resource_type}-uv-ips"
+    for resource_type in ("Bundle", "Composition")
 )
 _LOINC: Final = "http://loinc.org"
 _EMPTY_REASON: Final = "http://terminology.hl7.org/CodeSystem/list-empty-reason"
@@ -73,7 +74,8 @@ SECTIONS: Final = (
         "30954-2",
         (
             "DiagnosticReport?_sort=-date",
-            "Observation?_sort=-date" + "".join(f"&category:not={it}" for it in _NO_RESULTS),
+            "Observation?_sort=-date"
+            + "".join(f"&category:not={category}" for category in _NO_RESULTS),
         ),
     ),
     Section("Procedures", "47519-4", ("Procedure?_sort=-date",)),
@@ -124,7 +126,7 @@ class Summary:
             "name": author.name or author.id,
         }
         content = {"patient": _identified(self.patient), "author": organization}
-        content |= {name: _as_of(each, now_ms) for name, each in self.resources.items()}
+        content |= {name: _as_of(resource, now_ms) for name, resource in self.resources.items()}
         content |= self._device_uses()
         urls = {name: uuid5(unique, name).urn for name in ("composition", *content)}
         composition: Resource = {
@@ -143,7 +145,7 @@ class Summary:
                 if ids or section.is_required
             ],
         }
-        linked = {name: self._linked(each, urls) for name, each in content.items()}
+        linked = {name: self._linked(resource, urls) for name, resource in content.items()}
         return {
             "resourceType": "Bundle",
             "meta": {"profile": [PROFILES[0]]},
@@ -151,24 +153,30 @@ class Summary:
             "type": "document",
             "timestamp": instant(now_ms),
             "entry": [
-                {"fullUrl": urls[name], "resource": each}
-                for name, each in {"composition": composition, **linked}.items()
+                {"fullUrl": urls[name], "resource": resource}
+                for name, resource in {"composition": composition, **linked}.items()
             ],
         }
 
     @property
     def _bare_devices(self) -> list[str]:
         """The record IDs of the listed Devices that no listed DeviceUseStatement names."""
-        listed = {it: self.resources[it] for ids, _ in self.sections.values() for it in ids}
+        listed = {
+            fhir_id: self.resources[fhir_id] for ids, _ in self.sections.values() for fhir_id in ids
+        }
         stated = {
             target[:2]
-            for each in listed.values()
-            if each.get("resourceType") == "DeviceUseStatement"
-            for _, device in objects_at(each, ("device",))
+            for resource in listed.values()
+            if resource.get("resourceType") == "DeviceUseStatement"
+            for _, device in objects_at(resource, ("device",))
             if (target := relative(str(device.get("reference"))))
         }
-        devices = (it for it, each in listed.items() if each.get("resourceType") == "Device")
-        return [each for each in devices if ("Device", each) not in stated]
+        devices = (
+            fhir_id
+            for fhir_id, resource in listed.items()
+            if resource.get("resourceType") == "Device"
+        )
+        return [fhir_id for fhir_id in devices if ("Device", fhir_id) not in stated]
 
     def _device_uses(self) -> dict[str, Resource]:
         """Returns a DeviceUseStatement, named `use/RECORD`, for each listed Device that has none.
@@ -192,8 +200,10 @@ class Summary:
         found: Resource = {"title": section.title, "code": concept(_LOINC, section.code)}
         if ids:
             found["entry"] = list(self._entries(ids, urls))
-            heads = "".join(f"<th>{each}</th>" for each in (*_COLUMNS, "Author"))
-            rows = "".join(f"<tr>{self._row(self.resources[each], now_ms)}</tr>" for each in ids)
+            heads = "".join(f"<th>{column}</th>" for column in (*_COLUMNS, "Author"))
+            rows = "".join(
+                f"<tr>{self._row(self.resources[fhir_id], now_ms)}</tr>" for fhir_id in ids
+            )
             body = f"<table><tr>{heads}</tr>{rows}</table>"
         elif self.is_withheld:
             found["emptyReason"] = concept(_EMPTY_REASON, "withheld")
@@ -202,17 +212,17 @@ class Summary:
             # Never `nilknown`: there may be records that the caller cannot see.
             found["emptyReason"] = concept(_EMPTY_REASON, "unavailable")
             body = "<p>No information is available.</p>"
-        body += "".join(f"<p>Note: {escape(each)}.</p>" for each in notes)
+        body += "".join(f"<p>Note: {escape(note)}.</p>" for note in notes)
         div = f'<div xmlns="http://www.w3.org/1999/xhtml">{body}</div>'
         return found | {"text": {"status": "generated", "div": div}}
 
     def _entries(self, ids: Sequence[str], urls: Mapping[str, str]) -> Iterator[Value]:
         bare = self._bare_devices
-        for each in ids:
-            link: Resource = {"reference": urls.get(f"use/{each}", urls[each])}
-            if self.resources[each].get("resourceType") != "Device" or f"use/{each}" in urls:
+        for fhir_id in ids:
+            link: Resource = {"reference": urls.get(f"use/{fhir_id}", urls[fhir_id])}
+            if self.resources[fhir_id].get("resourceType") != "Device" or f"use/{fhir_id}" in urls:
                 yield link
-            elif each in bare:
+            elif fhir_id in bare:
                 extension: Resource = {"url": _ALTERNATE, "valueReference": link}
                 yield {"display": "A device whose status is unknown", "extension": [extension]}
 
@@ -222,30 +232,35 @@ class Summary:
         ranges = texts("", resource.get("referenceRange"))
         shown["referenceRange"] = f"reference range {' '.join(ranges)}" if ranges else None
         for name in ("focus", "specimen"):
-            shown[name] = [each.get("display") for _, each in objects_at(resource, (name,))]
+            shown[name] = [
+                reference.get("display") for _, reference in objects_at(resource, (name,))
+            ]
         if NOT_CURRENT.isdisjoint(statuses(resource)) and not is_current(resource, now_ms):
             shown["status"] = "ended"
-        cells = [self._cell(shown, each) for each in _COLUMNS.values()]
+        cells = [self._cell(shown, column) for column in _COLUMNS.values()]
         match resource:
             case {"meta": {"source": str(source)}} if source.startswith(MEMBER):
                 cells.append(source.removeprefix(f"{MEMBER}:"))
             case _:
                 cells.append("the patient or a proxy")
         limit = _CELL_CHARACTERS_MAX
-        cells = [f"{it[:limit]}… {_SEE_ENTRY}" if len(it) > limit else it for it in cells]
-        return "".join(f"<td>{escape(_UNPRINTABLE.sub(' ', each))}</td>" for each in cells)
+        cells = [f"{cell[:limit]}… {_SEE_ENTRY}" if len(cell) > limit else cell for cell in cells]
+        return "".join(f"<td>{escape(_UNPRINTABLE.sub(' ', cell))}</td>" for cell in cells)
 
     def _cell(self, resource: Resource, prefixes: Sequence[str]) -> str:
         found = ["DO NOT GIVE"] if "status" in prefixes and resource.get("doNotPerform") else []
         for name in (name for prefix in prefixes for name in resource if name.startswith(prefix)):
             value = resource[name]
             if isinstance(value, dict) and isinstance(text := value.get("reference"), str):
-                inner = {f"#{it.get('id')}": it for _, it in objects_at(resource, ("contained",))}
+                inner = {
+                    f"#{contained.get('id')}": contained
+                    for _, contained in objects_at(resource, ("contained",))
+                }
                 _, record, _ = relative(text) or ("", "", None)
                 target = inner.get(text) or self.resources.get(record, {})
                 unnamed = value.get("display", _SEE_ENTRY if target else _UNAVAILABLE)
                 parts = objects_at(target, ("ingredient.itemCodeableConcept",))
-                named = ", ".join(text for _, each in parts for text in texts("", each))
+                named = ", ".join(text for _, part in parts for text in texts("", part))
                 mixture = named and f"contains {named} {_SEE_ENTRY}"
                 value = target.get("code") or target.get("type") or mixture or unnamed
             found += texts(name, value)
@@ -256,12 +271,15 @@ class Summary:
         `urls` gives by record id. A reference to anything outside the summary keeps only an
         identifier of its target, whether or not the caller may read that target."""
         if isinstance(value, list):
-            return [self._linked(each, urls) for each in value]
+            return [self._linked(element, urls) for element in value]
         if not isinstance(value, dict):
             return value
         # In these two elements, `reference` is a URI and not a literal reference.
         kept = {"education", "valueExpression"}
-        found = {key: it if key in kept else self._linked(it, urls) for key, it in value.items()}
+        found = {
+            key: member if key in kept else self._linked(member, urls)
+            for key, member in value.items()
+        }
         text = found.get("reference")
         if not isinstance(text, str) or text.startswith("#"):
             return found
@@ -281,9 +299,9 @@ def _as_of(resource: Resource, now_ms: int) -> Resource:
     """Returns `resource`, or a `completed` copy if it is `active` although its period is over."""
     if resource.get("status") != "active" or is_current(resource, now_ms):
         return resource
-    notes: list[Value] = [each for _, each in objects_at(resource, ("note",))]
+    notes: list[Value] = [note for _, note in objects_at(resource, ("note",))]
     notes.append({"text": "The period of this entry is over. Its author last gave it as active."})
-    kept = {name: each for name, each in resource.items() if name != "text"}
+    kept = {name: member for name, member in resource.items() if name != "text"}
     return kept | {"status": "completed", "note": notes}
 
 

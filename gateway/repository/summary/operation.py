@@ -58,27 +58,27 @@ async def summary(context: Context, fhir_id: str | None, values: Mapping[str, st
         opened = await open_patient(context, owner, MATCHES_MAX)
         persons, logged = await context.pseudonyms([owner]), await context.logged([owner])
         patients, searched = await context.in_search_thread(partial(_search, logged, persons))
-        searches = [each for found, _ in searched.values() for each in found]
+        searches = [search for found, _ in searched.values() for search in found]
         # Reports can embed large files, which must not use up the read's size limit first.
-        searches.sort(key=lambda it: it.kind == "DiagnosticReport")
-        records = [*patients, *(record for each in searches for record in each.codes)]
+        searches.sort(key=lambda search: search.kind == "DiagnosticReport")
+        records = [*patients, *(record for search in searches for record in search.codes)]
         read = await read_page(context, records, opened, is_continued=True)
         if read is None:
             continue
         selected = await context.in_thread(partial(_select, context, searched, read))
-        records = [*patients, *(each for found, _ in selected.values() for each in found)]
-        entries = {each: read[each] for each in records if each in read}
+        records = [*patients, *(record for found, _ in selected.values() for record in found)]
+        entries = {record: read[record] for record in records if record in read}
         if not entries:
             context.omitted.raise_if_unavailable()
         named = await context.in_thread(partial(_referenced, context, persons, entries))
         # A medication has no name without its Medication, which may not be indexed yet.
-        shared = tuple(each for each in named if owner_of(each) not in persons)
+        shared = tuple(record for record in named if owner_of(record) not in persons)
         await opened_for(context, Scope((), shared))
         wanted = await context.in_search_thread(partial(_supporting, logged, named))
         more = await read_page(context, wanted, read, is_continued=True)
         if more is not None:
-            entries |= {each: more[each] for each in wanted if each in more}
-            subjects = [entries.pop(each) for each in patients if each in entries]
+            entries |= {record: more[record] for record in wanted if record in more}
+            subjects = [entries.pop(record) for record in patients if record in entries]
             work = partial(_document, context, persons, subjects, entries, selected)
             return await context.in_thread(work)
     raise Unavailable("access.unsettled", "the patient's consents changed during the read")
@@ -100,7 +100,7 @@ async def _patient(context: Context, fhir_id: str | None, values: Mapping[str, s
     found = (await find(context, query, None)).found
     state = decoded(context.store.chain.state)
     owners = await context.in_thread(
-        lambda: {person_of(state, owner_of(it)).ids[0] for it in found.matches}
+        lambda: {person_of(state, owner_of(record)).ids[0] for record in found.matches}
     )
     if not owners:
         raise unknown("http.identifier")
@@ -113,22 +113,24 @@ async def _patient(context: Context, fhir_id: str | None, values: Mapping[str, s
 def _search(context: Context, persons: Sequence[bytes]) -> tuple[list[bytes], _Searched]:
     """Searches the records of one person, whose pseudonyms are `persons`. Returns the ids of their
     Patient records, and a map from each summary section to (candidates, notices of omissions)."""
-    named = ("patient", ",".join(f"Patient/{each.hex()}" for each in persons))
-    searched: _Searched = {each: ([], []) for each in SECTIONS}
+    named = ("patient", ",".join(f"Patient/{patient.hex()}" for patient in persons))
+    searched: _Searched = {section: ([], []) for section in SECTIONS}
     results = []
     with context.view() as view:
         is_whole = all(map(view.permissions.covers_whole_record, persons))
         for section, (_, notes) in searched.items():
             if not is_whole:
                 notes.append("the reader may see only part of this patient's record")
-            for kind, _, criteria in (each.partition("?") for each in section.searches):
+            for kind, _, criteria in (search.partition("?") for search in section.searches):
                 if not context.caller.may("r", kind):
                     notes.append(f"the reader's access token does not cover {kind} resources")
                     continue
                 query = parse_search(context, kind, [named, *decode_pairs(criteria)])
                 found = view.find(replace(query, count=SCANNED_MAX, total="none"))
                 results.append((section, kind, found))
-        patients = [it for each in persons for it in view.everything(each, None, ("Patient",))]
+        patients = [
+            record for patient in persons for record in view.everything(patient, None, ("Patient",))
+        ]
     for section, kind, found in results:
         codes = candidates(context, found.matches)
         is_cut = found.next is not None or len(codes) > CANDIDATES_MAX
@@ -160,12 +162,18 @@ def _referenced(
     """Returns the IDs of the drugs, devices, staff and organizations that the summary's `entries`
     refer to, if they belong to an organization or to one of the patient's pseudonyms, `persons`."""
     state = decoded(context.store.chain.state)
-    found = (relative(it) for each in entries.values() for _, it in references(resource_of(each)))
-    named = (to_record(each[1]) for each in found if each and each[0] in SHAREABLE_TYPES)
+    found = (
+        relative(text) for opened in entries.values() for _, text in references(resource_of(opened))
+    )
+    named = (
+        to_record(reference[1])
+        for reference in found
+        if reference and reference[0] in SHAREABLE_TYPES
+    )
     return [
-        each
-        for each in list(dict.fromkeys(filter(None, named)))[:SUPPORTING_MAX]
-        if owner_of(each) in persons or queries.organization_of_owner(state, owner_of(each))
+        record
+        for record in list(dict.fromkeys(filter(None, named)))[:SUPPORTING_MAX]
+        if owner_of(record) in persons or queries.organization_of_owner(state, owner_of(record))
     ]
 
 
@@ -174,9 +182,9 @@ def _supporting(context: Context, named: Sequence[bytes]) -> list[bytes]:
     drugs, devices, staff or organizations and that the requester may read."""
     with context.view() as view:
         return [
-            each
-            for each in named
-            if (kind := view.visible_type(each)) in SHAREABLE_TYPES
+            record
+            for record in named
+            if (kind := view.visible_type(record)) in SHAREABLE_TYPES
             and context.caller.may("r", kind)
         ]
 
@@ -200,10 +208,10 @@ def _document(
         "resourceType": "Patient",
         "identifier": [{"system": PRINCIPAL, "value": persons[0].hex()}],
     }
-    warnings = [each.text for each in context.warnings()]
+    warnings = [warning.text for warning in context.warnings()]
     sections = {
         section: (
-            [record_id(each) for each in records if each in entries],
+            [record_id(record) for record in records if record in entries],
             list(dict.fromkeys([*notes, *warnings])),
         )
         for section, (records, notes) in selected.items()
@@ -212,9 +220,9 @@ def _document(
     content = Summary(
         resource_of(subject[0]) if subject else unnamed,
         persons,
-        {record_id(record): resource_of(each) for record, each in entries.items()},
+        {record_id(record): resource_of(opened) for record, opened in entries.items()},
         sections,
-        any(each.name.category in restricted for each in (*subject, *entries.values())),
+        any(opened.name.category in restricted for opened in (*subject, *entries.values())),
         context.omitted.withheld,
     )
     author, unique = Parties(state).member(chain.member), chain.random(16)

@@ -48,7 +48,11 @@ def candidates(context: Context, matches: Sequence[bytes]) -> list[tuple[bytes, 
             found = {code for name in _STATUSES for _, code in entry.tokens.get(name, ())}
             if not _is_omitted(entry.type, found):
                 (current if NOT_CURRENT.isdisjoint(found) else past)[record] = _code(entry)
-    return [(it, codes[it]) for codes in (current, past) for it in _latest_of_each_first(codes)]
+    return [
+        (record, codes[record])
+        for codes in (current, past)
+        for record in _latest_of_each_first(codes)
+    ]
 
 
 def ranked(
@@ -63,8 +67,8 @@ def ranked(
         if resource is None or _is_omitted(str(resource.get("resourceType")), statuses(resource)):
             continue
         # Each draw has its own Specimen, so a reference would make every result unique.
-        details = [it | {"reference": None} for _, it in objects_at(resource, _UNINDEXED)]
-        key = code, *(text for each in details for text in texts("", each))
+        details = [detail | {"reference": None} for _, detail in objects_at(resource, _UNINDEXED)]
+        key = code, *(text for detail in details for text in texts("", detail))
         if is_current(resource, now_ms):
             current[record] = key
         elif not denied_category(resource):  # An outdated "no known allergies" only misleads.
@@ -93,7 +97,9 @@ def _is_omitted(kind: str, found: set[str]) -> bool:
 
 def _code(entry: Entry) -> Hashable:
     found = (
-        it.get(name) for name in _CODES for it in (entry.tokens, entry.texts, entry.references)
+        indexed.get(name)
+        for name in _CODES
+        for indexed in (entry.tokens, entry.texts, entry.references)
     )
     return frozenset(next(filter(None, found), ()))
 

@@ -21,8 +21,8 @@ _UNITS: Final = {
     "a": "year",
 }
 _DAYS: Final = {
-    each[:3].lower(): each
-    for each in ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
+    day[:3].lower(): day
+    for day in ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 }
 _EVENTS: Final = {
     "NOON": "at noon",
@@ -57,23 +57,27 @@ def texts(name: str, value: Value) -> list[str]:
         case {"code": str(text)}:
             found = [text]
         case {"coding": [_, *_] as codings}:
-            named = (it for it in codings if isinstance(it, dict) and "display" in it)
+            named = (
+                coding for coding in codings if isinstance(coding, dict) and "display" in coding
+            )
             found = texts(name, next(named, codings[0]))
         case list():
-            found = [text for each in value for text in texts(name, each)]
+            found = [text for element in value for text in texts(name, element)]
         case dict() if name == "component":
             parts = (key for key in sorted(value) if key.startswith(("code", "value")))
             found = [" ".join(text for key in parts for text in texts(key, value[key]))]
         case dict():
-            found = [f"{key} {text}" for key, each in value.items() for text in texts(key, each)]
+            found = [
+                f"{key} {text}" for key, member in value.items() for text in texts(key, member)
+            ]
     return found
 
 
 def dosage_lines(dosages: Sequence[Resource]) -> list[str]:
     """Returns the complete text of each Dosage. Those that follow one another are numbered."""
     steps = [
-        (_text(each.get("sequence")), ", ".join(dict.fromkeys(filter(None, _dosage(each)))))
-        for each in dosages
+        (_text(dosage.get("sequence")), ", ".join(dict.fromkeys(filter(None, _dosage(dosage)))))
+        for dosage in dosages
     ]
     if len({number for number, _ in steps}) == 1:
         return [line for _, line in steps]
@@ -88,10 +92,10 @@ def _dose(part: Resource) -> str:
 
 
 def _dosage(dosage: Resource) -> Iterator[str]:
-    doses = [each for _, each in objects_at(dosage, ("doseAndRate",)) if _dose(each)]
+    doses = [dose for _, dose in objects_at(dosage, ("doseAndRate",)) if _dose(dose)]
     differ = len(set(map(_dose, doses))) > 1
-    for each in doses:
-        yield _dose(each) + (_phrase(" ({})", each.get("type")) if differ else "")
+    for dose in doses:
+        yield _dose(dose) + (_phrase(" ({})", dose.get("type")) if differ else "")
     for _, timing in objects_at(dosage, ("timing",)):
         yield ", ".join(filter(None, _timing(timing)))
     if (reason := dosage.get("asNeededCodeableConcept")) or dosage.get("asNeededBoolean"):
@@ -185,7 +189,7 @@ def _text(value: Value) -> str:
         case {"low": low}:
             return f"at least {_text(low)}"
         case {"value": Number(text=number)}:
-            code, unit, sign = (_text(value.get(it)) for it in ("code", "unit", "comparator"))
+            code, unit, sign = (_text(value.get(name)) for name in ("code", "unit", "comparator"))
             sign = sign.replace("<=", "≤").replace(">=", "≥")
             return f"{sign} {_measure(number, code if code in _UNITS else unit or code)}".strip()
         case _:
