@@ -76,9 +76,9 @@ def _unwrap(kind: inspect.Type) -> inspect.Type:
 def _item_type(kind: inspect.Type) -> inspect.Type:
     bare = _unwrap(kind)
     options = bare.types if isinstance(bare, inspect.UnionType) else (bare,)
-    for each in map(_unwrap, options):
-        if isinstance(each, inspect.VarTupleType | inspect.ListType):
-            return each.item_type
+    for option in map(_unwrap, options):
+        if isinstance(option, inspect.VarTupleType | inspect.ListType):
+            return option.item_type
     return inspect.AnyType()
 
 
@@ -89,17 +89,19 @@ def _to(value: Any, kind: inspect.Type) -> Any:
         return value.hex() if _is_hex(kind) else _base64url(value)
     if isinstance(value, tuple | list):
         item = _item_type(kind)
-        return [_to(each, item) for each in value]
+        return [_to(element, item) for element in value]
     if isinstance(value, dict):
-        return {key: _to(each, inspect.AnyType()) for key, each in value.items()}
+        return {key: _to(element, inspect.AnyType()) for key, element in value.items()}
     return value
 
 
 def _struct_to(value: msgspec.Struct, kind: inspect.StructType) -> dict[str, Any]:
     document = {} if kind.tag is None else {TYPE_FIELD: kind.tag}
-    for each in kind.fields:
-        field = getattr(value, each.name)
-        document[each.encode_name] = field if type(field) in _PLAIN else _to(field, each.type)
+    for declared in kind.fields:
+        field = getattr(value, declared.name)
+        document[declared.encode_name] = (
+            field if type(field) in _PLAIN else _to(field, declared.type)
+        )
     return document
 
 
@@ -116,15 +118,15 @@ def _from(document: Any, kind: inspect.Type, field: str, *, lenient: bool) -> An
             if not isinstance(document, list):
                 raise InvalidMessage("document.wrong_type", field, "expected an array")
             return [
-                _from(each, bare.item_type, f"{field}[{index}]", lenient=lenient)
-                for index, each in enumerate(document)
+                _from(element, bare.item_type, f"{field}[{index}]", lenient=lenient)
+                for index, element in enumerate(document)
             ]
         case inspect.TupleType(item_types=kinds):
             if not isinstance(document, list) or len(document) != len(kinds):
                 raise InvalidMessage("document.wrong_type", field, f"expected {len(kinds)} items")
             return [
-                _from(document[index], each, f"{field}[{index}]", lenient=lenient)
-                for index, each in enumerate(kinds)
+                _from(document[index], item_kind, f"{field}[{index}]", lenient=lenient)
+                for index, item_kind in enumerate(kinds)
             ]
         case inspect.BytesType():
             return _bytes_from(document, hexadecimal=_is_hex(kind), field=field)
@@ -137,7 +139,7 @@ def _struct_from(
 ) -> list[Any] | dict[str, Any]:
     if not isinstance(document, Mapping):
         raise InvalidMessage("document.wrong_type", field, "expected an object")
-    known = {each.encode_name for each in kind.fields}
+    known = {declared.encode_name for declared in kind.fields}
     if kind.tag is not None:
         known.add(TYPE_FIELD)
     for number, name in enumerate(document, start=1):
@@ -150,20 +152,24 @@ def _struct_from(
             )
     values: list[Any] = [] if kind.tag is None else [kind.tag]
     scalars = _scalar_fields(kind.cls)
-    for each in kind.fields:
-        if each.encode_name in scalars and each.encode_name in document:
-            values.append(document[each.encode_name])
+    for declared in kind.fields:
+        if declared.encode_name in scalars and declared.encode_name in document:
+            values.append(document[declared.encode_name])
             continue
-        pointer = f"{field}.{each.encode_name}" if field else each.encode_name
-        if each.encode_name in document:
-            values.append(_from(document[each.encode_name], each.type, pointer, lenient=lenient))
-        elif not each.required:
-            values.append(_default(each))
+        pointer = f"{field}.{declared.encode_name}" if field else declared.encode_name
+        if declared.encode_name in document:
+            values.append(
+                _from(document[declared.encode_name], declared.type, pointer, lenient=lenient)
+            )
+        elif not declared.required:
+            values.append(_default(declared))
         else:
             raise InvalidMessage("document.missing_field", pointer)
     if kind.array_like:
         return values
-    return {each.encode_name: value for each, value in zip(kind.fields, values, strict=True)}
+    return {
+        declared.encode_name: value for declared, value in zip(kind.fields, values, strict=True)
+    }
 
 
 @cache
@@ -178,7 +184,7 @@ def _scalar_fields(shape: Any) -> frozenset[str]:
         return isinstance(bare, _SCALARS)
 
     fields = cast("inspect.StructType", _type_info(shape)).fields
-    return frozenset(each.encode_name for each in fields if is_scalar(each.type))
+    return frozenset(field.encode_name for field in fields if is_scalar(field.type))
 
 
 def _default(field: inspect.Field) -> Any:
@@ -188,7 +194,9 @@ def _default(field: inspect.Field) -> Any:
 def _union_from(document: Any, kind: inspect.UnionType, field: str, *, lenient: bool) -> Any:
     if document is None and kind.includes_none:
         return None
-    structs = [each for each in map(_unwrap, kind.types) if isinstance(each, inspect.StructType)]
+    structs = [
+        option for option in map(_unwrap, kind.types) if isinstance(option, inspect.StructType)
+    ]
     if len(structs) == 1 and structs[0].tag is None:
         return _struct_from(document, structs[0], field, lenient=lenient)
     if structs and isinstance(document, Mapping):
@@ -196,9 +204,9 @@ def _union_from(document: Any, kind: inspect.UnionType, field: str, *, lenient: 
             if struct.tag == document.get(TYPE_FIELD):
                 return _struct_from(document, struct, field, lenient=lenient)
         raise InvalidMessage("document.unknown_type", f"{field}.{TYPE_FIELD}".lstrip("."))
-    for each in kind.types:
-        if not isinstance(_unwrap(each), inspect.NoneType):
-            return _from(document, each, field, lenient=lenient)
+    for option in kind.types:
+        if not isinstance(_unwrap(option), inspect.NoneType):
+            return _from(document, option, field, lenient=lenient)
     return document
 
 
@@ -229,7 +237,7 @@ def _schema(kind: inspect.Type, components: dict[str, Any] | None) -> dict[str, 
         case inspect.StructType() | inspect.TypedDictType():
             return _struct_schema(bare, components)
         case inspect.UnionType():
-            return {"anyOf": [_schema(each, components) for each in bare.types]}
+            return {"anyOf": [_schema(option, components) for option in bare.types]}
         case inspect.VarTupleType() | inspect.ListType():
             bounds = {"minItems": bare.min_length, "maxItems": bare.max_length}
             return {"type": "array", "items": _schema(bare.item_type, components)} | _without_none(
@@ -260,15 +268,15 @@ def _schema(kind: inspect.Type, components: dict[str, Any] | None) -> dict[str, 
 def _struct_schema(
     kind: inspect.StructType | inspect.TypedDictType, components: dict[str, Any] | None
 ) -> dict[str, Any]:
-    properties = {each.encode_name: _schema(each.type, components) for each in kind.fields}
-    required = [each.encode_name for each in kind.fields if each.required]
-    for each in kind.fields:
-        if isinstance(kind, inspect.StructType) and not each.required:
-            properties[each.encode_name]["default"] = _to(default_of(each), each.type)
+    properties = {field.encode_name: _schema(field.type, components) for field in kind.fields}
+    required = [field.encode_name for field in kind.fields if field.required]
+    for field in kind.fields:
+        if isinstance(kind, inspect.StructType) and not field.required:
+            properties[field.encode_name]["default"] = _to(default_of(field), field.type)
     if isinstance(kind, inspect.StructType) and kind.tag is not None:
         properties = {TYPE_FIELD: {"const": kind.tag}} | properties
         required = [TYPE_FIELD, *required]
-    title = "".join(each.__name__ for each in (*get_args(kind.cls), kind.cls))
+    title = "".join(part.__name__ for part in (*get_args(kind.cls), kind.cls))
     described = {
         "type": "object",
         "title": title,

@@ -219,12 +219,12 @@ def check_genesis(genesis: Genesis) -> None:
     principals: set[bytes] = set()
     for index, member in enumerate(genesis.members):
         check_member(member, f"members[{index}]", principals)
-    certificates = [each.node.transport_certificate for each in genesis.members if each.node]
+    certificates = [member.node.transport_certificate for member in genesis.members if member.node]
     if len(set(certificates)) != len(certificates):
         raise InvalidMessage(
             "genesis.repeated_certificate", "members", "two nodes share a certificate"
         )
-    if prefixes_overlap(prefix for each in genesis.members for prefix in each.gs1_prefixes):
+    if prefixes_overlap(prefix for member in genesis.members for prefix in member.gs1_prefixes):
         cause = "a GS1 company prefix repeats or begins with another one"
         raise InvalidMessage("genesis.prefixes_overlap", "members", cause)
     if genesis.first_proposer not in genesis.validators:

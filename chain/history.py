@@ -37,7 +37,7 @@ class HistoryProof(Record, frozen=True):
             cause = f"the history proof leads to block {self.at}, not to block {later.height}"
             raise InvalidMessage("history.other_checkpoint", "history.at", cause)
         # The sides follow from the two heights, so a proof cannot move a block to another height.
-        lefts = [each.start < height for each in siblings(height, self.at)]
+        lefts = [sibling.start < height for sibling in siblings(height, self.at)]
         sides = sum(is_left << depth for depth, is_left in enumerate(lefts))
         fits = height < self.at and len(lefts) == len(self.path)
         if not fits or not verify_path(self.block_hash, sides, self.path, later.history_root):

@@ -60,12 +60,12 @@ class Recovery(Record, frozen=True):
         The ledger checks separately that the signing keys belong to the survivors' administrators.
         Raises `InvalidMessage` for a key or signature of an unknown suite.
         """
-        for index, each in enumerate(self.approvals):
-            check_suite(each.public_key, f"approvals[{index}].public_key")
-            check_suite(each.signature, f"approvals[{index}].signature")
+        for index, approval in enumerate(self.approvals):
+            check_suite(approval.public_key, f"approvals[{index}].public_key")
+            check_suite(approval.signature, f"approvals[{index}].signature")
         signed = payload(genesis_hash, Domain.RECOVERY, self.header.hash)
         return len(self.approvals) == len(self.survivors) and all(
-            verify(each.public_key, each.signature, signed) for each in self.approvals
+            verify(approval.public_key, approval.signature, signed) for approval in self.approvals
         )
 
 
@@ -88,7 +88,7 @@ class Checkpoint(Record, frozen=True):
             raise InvalidMessage(
                 "checkpoint.other_network", "", "the checkpoint is for another genesis file"
             )
-        if not all(each.is_signed(genesis.hash) for each in self.recoveries):
+        if not all(recovery.is_signed(genesis.hash) for recovery in self.recoveries):
             cause = "a survivor has not signed the recovery statement, or a signature is invalid"
             raise InvalidMessage("checkpoint.unsigned_recovery", "recoveries", cause)
         try:
@@ -104,7 +104,7 @@ class Checkpoint(Record, frozen=True):
         """Like `verify`, but takes a recovery on the word of the half of the validators that signed
         it. That shows that an honest validator accepted the block's time, not that it is final."""
         headers = (*(step.header for step in self.lineage), self.header)
-        vouched = frozenset(each.hash for each in headers)
+        vouched = frozenset(header.hash for header in headers)
         _check_lineage(self.header, self.certificate, self.lineage, genesis, vouched)
 
     def check_recoveries(self) -> None:
@@ -112,11 +112,15 @@ class Checkpoint(Record, frozen=True):
         not confirm. Without this check, a statement from a fork could validate blocks that the
         network never accepted and that only half of the validators signed."""
         steps: list[LineageStep | Checkpoint] = [*self.lineage, self]
-        signed = [each.header for each in steps if each.certificate.is_recovery]
+        signed = [step.header for step in steps if step.certificate.is_recovery]
         # The lineage omits a statement whose adopted block has already removed the lost validators.
-        adopted = {(it.height + 1, it.hash) for it in signed if it.transaction_root != EMPTY_ROOT}
+        adopted = {
+            (header.height + 1, header.hash)
+            for header in signed
+            if header.transaction_root != EMPTY_ROOT
+        }
         height = 0
-        for header in (each.header for each in self.recoveries):
+        for header in (recovery.header for recovery in self.recoveries):
             is_known = header in signed or (header.height, header.parent_hash) in adopted
             if not is_known or not height < header.height <= self.header.height:
                 cause = f"the recovery statement for block {header.height} is not in the lineage"
@@ -127,7 +131,7 @@ class Checkpoint(Record, frozen=True):
         """Raises `InvalidMessage` if `header` cannot be on the same chain as the blocks in this
         checkpoint."""
         known = range(len(self.lineage) + 1)
-        index = bisect_left(known, header.height, key=lambda each: self._known(each).height)
+        index = bisect_left(known, header.height, key=lambda step: self._known(step).height)
         fits = index == 0 or _can_precede(self._known(index - 1), header)
         if index in known and (after := self._known(index)) != header:
             is_same_set = (
@@ -141,9 +145,9 @@ class Checkpoint(Record, frozen=True):
         """Raises `InvalidMessage` unless `header` and its `lineage` agree with the checkpoint and
         omit none of its validator set changes."""
         shown = {step.header.height: step.header for step in lineage}
-        for each in (*shown.values(), header):
-            self.check_header(each)
-        if any(each < header.height and each not in shown for each in self._change_heights()):
+        for shown_header in (*shown.values(), header):
+            self.check_header(shown_header)
+        if any(height < header.height and height not in shown for height in self._change_heights()):
             raise self._contradicted(header)
 
     def confirms(self, header: Header, history: HistoryProof | None = None) -> bool:
@@ -156,7 +160,7 @@ class Checkpoint(Record, frozen=True):
         if history is None:
             # The lineage confirms no block, because only signatures tie it to the checkpoint.
             return header.hash in (self.header.hash, self.header.parent_hash)
-        earlier, later = sorted((header, self.header), key=lambda each: each.height)
+        earlier, later = sorted((header, self.header), key=lambda compared: compared.height)
         if history.proven_hash(earlier.height, later) != earlier.hash:
             raise self._contradicted(header)
         return header.height < self.header.height
@@ -175,7 +179,11 @@ class Checkpoint(Record, frozen=True):
 
     def _change_heights(self) -> list[int]:
         known = (*(step.header for step in self.lineage), self.header)
-        return [each.height for each in known if each.validators_hash != each.next_validators_hash]
+        return [
+            header.height
+            for header in known
+            if header.validators_hash != header.next_validators_hash
+        ]
 
     def _contradicted(self, header: Header) -> InvalidMessage:
         cause = f"block {header.height} contradicts the checkpoint at height {self.header.height}"
@@ -188,8 +196,8 @@ def recovered(checkpoint: Checkpoint | None) -> frozenset[bytes]:
     These are the block of each recovery statement in `checkpoint`, and its parent. The parent is
     included because it may have had no certificate until the survivors signed it.
     """
-    headers = () if checkpoint is None else [each.header for each in checkpoint.recoveries]
-    return frozenset(named for each in headers for named in (each.hash, each.parent_hash))
+    headers = () if checkpoint is None else [recovery.header for recovery in checkpoint.recoveries]
+    return frozenset(named for header in headers for named in (header.hash, header.parent_hash))
 
 
 def _can_precede(earlier: Header, later: Header) -> bool:

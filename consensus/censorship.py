@@ -114,10 +114,10 @@ class CensorshipWatch:
     def take_skipped(self) -> list[bytes]:
         """Returns the IDs of the pending transactions that several blocks have skipped. Skips are
         normal on a busy network, so an ID is returned again only when they have doubled."""
-        due = [each for each in self._passed.values() if each.skips >= each.report_at]
-        for each in due:
-            each.report_at = 2 * each.skips
-        return [each.transaction.id for each in due]
+        due = [passed for passed in self._passed.values() if passed.skips >= passed.report_at]
+        for passed in due:
+            passed.report_at = 2 * passed.skips
+        return [passed.transaction.id for passed in due]
 
     def suspect(self, now: float) -> str | None:
         """Returns the primary's member ID if its blocks have left out a transaction repeatedly and

@@ -56,8 +56,8 @@ class Evidence(Record, frozen=True):
     @property
     def is_contradiction(self) -> bool:
         """Whether the two signed messages really conflict. A peer may send bogus evidence."""
-        one, other = self.first, self.second
-        return one.message != other.message and _identity(one) == _identity(other)
+        first, second = self.first, self.second
+        return first.message != second.message and _identity(first) == _identity(second)
 
 
 class VerifiedEvidence(NamedTuple):

@@ -170,7 +170,7 @@ def _voter(member: str, state: HeightState, peers: Peers) -> Voter:
     vote, vote_view = _last_vote(member, state.ballots)
     hears = status.heard if status is not None and peers.is_connected(member) else None
     if is_me:
-        hears = tuple(each for each in peers.connected if each in state.tip.validators)
+        hears = tuple(peer for peer in peers.connected if peer in state.tip.validators)
     return Voter(
         member=member,
         connected=is_me or peers.is_connected(member),

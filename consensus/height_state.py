@@ -295,6 +295,14 @@ class HeightState:
             assert isinstance(message, PrePrepare | NewView), "unexpected kind of proposal"
             named.append(message.block_hash)
         named = list(dict.fromkeys(named))
-        blocks = [block for each in named if (block := self.candidates.block(each)) is not None]
+        blocks = [
+            block
+            for block_hash in named
+            if (block := self.candidates.block(block_hash)) is not None
+        ]
         here = {block.header.hash for block in blocks}
-        return Persist(record, tuple(blocks), tuple(each for each in named if each not in here))
+        return Persist(
+            record,
+            tuple(blocks),
+            tuple(block_hash for block_hash in named if block_hash not in here),
+        )

@@ -32,11 +32,11 @@ def votes_of(member: str, signed: Signed) -> Iterator[Message]:
         case ViewChange(height=height, prepared=prepared):
             yield from _prepares_of(member, height, prepared)
         case NewView(height=height, view_changes=view_changes):
-            for each in view_changes:
+            for quoted in view_changes:
                 # A Byzantine sender can quote a ViewChange that was signed at another height.
-                if each.sender == member and each.view_change.height == height:
-                    yield each.view_change
-                yield from _prepares_of(member, height, each.view_change.prepared)
+                if quoted.sender == member and quoted.view_change.height == height:
+                    yield quoted.view_change
+                yield from _prepares_of(member, height, quoted.view_change.prepared)
         case _:
             pass
 
@@ -44,7 +44,7 @@ def votes_of(member: str, signed: Signed) -> Iterator[Message]:
 def _prepares_of(
     member: str, height: int, prepared: PreparedCertificate | None
 ) -> Iterator[Prepare]:
-    if prepared is not None and any(each.sender == member for each in prepared.prepares):
+    if prepared is not None and any(prepare.sender == member for prepare in prepared.prepares):
         yield Prepare(height, prepared.view, prepared.block_hash)
 
 

@@ -89,7 +89,7 @@ class Peers:
         """Counts the connected validators whose heartbeat says that they have not decided
         `height`."""
         statuses = [
-            self._status.get(each) for each in validators.members if each in self._connected
+            self._status.get(member) for member in validators.members if member in self._connected
         ]
         return sum(status is not None and status.height <= height for status in statuses)
 
@@ -105,7 +105,7 @@ class Peers:
 
     def count_ahead(self, validators: ValidatorSet, height: int) -> int:
         """Counts the validators that report having decided `height`."""
-        statuses = [self._status.get(each) for each in validators.members]
+        statuses = [self._status.get(member) for member in validators.members]
         return sum(status is not None and status.height > height for status in statuses)
 
     def may_follow_hint(self, now: float) -> bool:

@@ -175,9 +175,9 @@ class Replica:
         is_silent = self.clock_is_wrong or self._phase in {"abstaining", "syncing"}
         votes = self.can_sign and not is_silent
         return [
-            each
-            for each in self.tip.validators.members
-            if not (votes if each == self.me else self._peers.is_voting(each, self.height, now))
+            member
+            for member in self.tip.validators.members
+            if not (votes if member == self.me else self._peers.is_voting(member, self.height, now))
         ]
 
     def quorum_has_decided(self, height: int) -> bool:

@@ -42,7 +42,7 @@ class; a field or parameter as `(class, name)`; and a value of a `Literal` as `(
 
 def added_after(version: int) -> list[object]:
     """Returns the entries of `ADDITIONS` that the rules `version` does not have."""
-    return [it for since, added in ADDITIONS.items() if since > version for it in added]
+    return [addition for since, added in ADDITIONS.items() if since > version for addition in added]
 
 
 @cache
@@ -76,21 +76,25 @@ def _without(shape: Any, hidden: list[object]) -> Any:
         is_record = isinstance(shape, type) and issubclass(shape, Record)
         return _record_without(shape, hidden) if is_record else shape
     if origin is Literal:
-        return origin[tuple(each for each in parts if (shape, each) not in hidden)]
+        return origin[tuple(part for part in parts if (shape, part) not in hidden)]
     if origin is Annotated:
         return origin[_without(parts[0], hidden), *parts[1:]]
     generic: Any = Union if origin is UnionType else origin
-    return generic[tuple(_without(each, hidden) for each in parts if each not in hidden)]
+    return generic[tuple(_without(part, hidden) for part in parts if part not in hidden)]
 
 
 def _record_without(record: type[Record], hidden: list[object]) -> type:
     current, config = structs.fields(record), record.__struct_config__
     earlier = [
-        (it.name, _without(it.type, hidden), field(default=it.default, name=it.encode_name))
-        for it in current
-        if (record, it.name) not in hidden
+        (
+            declared.name,
+            _without(declared.type, hidden),
+            field(default=declared.default, name=declared.encode_name),
+        )
+        for declared in current
+        if (record, declared.name) not in hidden
     ]
-    if [shape for _, shape, _ in earlier] == [each.type for each in current]:
+    if [shape for _, shape, _ in earlier] == [declared.type for declared in current]:
         return record
     return defstruct(
         record.__name__, earlier, bases=(Record,), tag=config.tag, array_like=config.array_like

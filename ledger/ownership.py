@@ -101,8 +101,8 @@ def _is_own(name: bytes, action: Action, sender: bytes, entry: identity.Principa
 def _is_cosigned(prepared: Prepared, principal: bytes) -> bool:
     """Returns whether a new patient or proxy has co-signed with the key that owns their id."""
     return any(
-        each.principal == principal == owned(principal, each.public_key)
-        for each in prepared.signed.approvals
+        approval.principal == principal == owned(principal, approval.public_key)
+        for approval in prepared.signed.approvals
     )
 
 
@@ -121,6 +121,6 @@ def _foreign_on_card(action: ProposalOpen, index: int) -> Iterator[str]:
     """A proposal to admit a member reserves the ids on its card, so that member must own them."""
     if isinstance(action.subject, OrganizationAdmit):
         member = action.subject.card.member
-        for position, each in enumerate(member.principals):
-            if each.id != member_owned(each.id, member.id):
+        for position, principal in enumerate(member.principals):
+            if principal.id != member_owned(principal.id, member.id):
                 yield f"actions[{index}].subject.card.principals[{position}].id"

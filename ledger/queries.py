@@ -68,8 +68,8 @@ def organizations(state: StateReader) -> tuple[OrganizationEntry, ...]:
 
 def members(state: StateReader) -> tuple[OrganizationEntry, ...]:
     """Returns the current members, sorted by id."""
-    former = {each.organization for each in former_members(state)}
-    return tuple(each for each in organizations(state) if each.id not in former)
+    former = {departure.organization for departure in former_members(state)}
+    return tuple(member for member in organizations(state) if member.id not in former)
 
 
 def members_since(state: StateReader, at_ms: int) -> tuple[OrganizationEntry, ...]:
@@ -80,21 +80,21 @@ def members_since(state: StateReader, at_ms: int) -> tuple[OrganizationEntry, ..
         entry = ADMISSION.get(view, organization_owner(member))
         return 0 if entry is None else entry.admitted_ms
 
-    return tuple(each for each in members(state) if admitted_ms(each.id) <= at_ms)
+    return tuple(member for member in members(state) if admitted_ms(member.id) <= at_ms)
 
 
 def former_members(state: StateReader) -> tuple[FormerMemberEntry, ...]:
     """Returns the entries of all former members, sorted by id."""
     found = (entry for _, entry in FORMER_MEMBER.scan(state))
-    return tuple(sorted(found, key=lambda each: each.organization))
+    return tuple(sorted(found, key=lambda departure: departure.organization))
 
 
 def predecessors(state: StateReader, member: str | None) -> tuple[str, ...]:
     """Returns the former members whose successor is now `member`. Pass None to get the former
     members that no current member succeeds."""
     view = decoded(state)
-    former = (each.organization for each in former_members(state))
-    return tuple(each for each in former if acting_for(view, each) == member)
+    former = (departure.organization for departure in former_members(state))
+    return tuple(predecessor for predecessor in former if acting_for(view, predecessor) == member)
 
 
 def organization(state: StateReader, member: str) -> OrganizationEntry | None:
@@ -126,7 +126,9 @@ def principal(state: StateReader, principal: bytes) -> PrincipalEntry | None:
 
 def staff_of(state: StateReader, member: str, limit: int, after: bytes = b"") -> list[bytes]:
     """Returns up to `limit` sorted ids of the staff of `member`, starting after the id `after`."""
-    return [each for each, _ in STAFF.page(state, organization_owner(member), limit, after)]
+    return [
+        principal for principal, _ in STAFF.page(state, organization_owner(member), limit, after)
+    ]
 
 
 def term_of(state: StateReader, holder: bytes) -> int:

@@ -36,4 +36,4 @@ class Senders(Flag):
             raise Rejected("lease.needs_wallet", "type")
 
 
-_BY_KIND: Final = {name.lower(): each for name, each in Senders.__members__.items()}
+_BY_KIND: Final = {name.lower(): senders for name, senders in Senders.__members__.items()}

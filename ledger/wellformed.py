@@ -91,7 +91,7 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912, PL
         case ProposalOpen(subject=OrganizationRemove() as subject):
             _check_departure(subject, f"{field}.subject.loss")
         case ProposalOpen(subject=ParametersChange(values=values)):
-            check_ordered([each.name for each in values], f"{field}.subject.values")
+            check_ordered([parameter.name for parameter in values], f"{field}.subject.values")
         case SupplyCapture():
             check_capture(action, field)
         case ProductRegister():

@@ -29,7 +29,7 @@ class Usage(NamedTuple):
     limit: int
 
     def document(self) -> dict[str, Any]:
-        producers = [str(each.name).lower() for each in self.filled_by]
+        producers = [str(producer.name).lower() for producer in self.filled_by]
         return self._asdict() | {"filled_by": producers}
 
 

@@ -92,7 +92,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
 
     def signer(validators: ValidatorSet) -> Callable[[Message], bytes] | None:
         public_key = validators.key(parts.me)
-        key = next((each for each in keys if each.public == public_key), None)
+        key = next((key for key in keys if key.public == public_key), None)
         if key is None or not parts.keeps_all:
             return None
         return lambda message: key.sign(

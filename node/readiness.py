@@ -121,7 +121,7 @@ class Health:
         if self._replica().can_sign:
             return found
         # An observer needs its vote record only to become a validator: see `check_voting`.
-        return tuple(each for each in found if each.code != "votes.lost")
+        return tuple(reason for reason in found if reason.code != "votes.lost")
 
     def freshness(self) -> Freshness:
         """Returns whether this node may lack blocks, as far as it knows without asking."""
@@ -159,7 +159,7 @@ class Health:
 
     def warnings(self) -> tuple[NodeWarning, ...]:
         """Returns the problems that need an operator's attention even if the node is ready."""
-        return tuple(each for source in self.warning_sources for each in source())
+        return tuple(warning for source in self.warning_sources for warning in source())
 
     def _chain_warnings(self) -> Iterator[NodeWarning]:
         active, peers = self._active(), self._mesh.peers()
@@ -206,7 +206,9 @@ class Health:
         found = self.reasons()
         self._replica().clock_is_wrong = is_any(found, WRONG_CLOCK)
         warnings = self.warnings()
-        self._metrics.set_problems([each.code for each in found], [each.code for each in warnings])
+        self._metrics.set_problems(
+            [reason.code for reason in found], [warning.code for warning in warnings]
+        )
         self._metrics.rules_version.set(self._active().parameters.rules_version)
         header = self._replica().tip.header
         self._metrics.height.set(header.height)
@@ -214,12 +216,12 @@ class Health:
         self._metrics.state_entries.set(self._store.state_entries())
         for name, height in ({} if self.gateway is None else self.gateway.heights()).items():
             self._metrics.consumer_lag.labels(name).set(max(0, header.height - height))
-        for each in warnings:
-            if each not in self._warned:
-                _LOG.warning("%s; %s", each.cause, each.fix, extra={"code": each.code})
-        for each in self._warned:
-            if each not in warnings:
-                _LOG.info("resolved: %s", each.cause, extra={"code": each.code})
+        for warning in warnings:
+            if warning not in self._warned:
+                _LOG.warning("%s; %s", warning.cause, warning.fix, extra={"code": warning.code})
+        for warning in self._warned:
+            if warning not in warnings:
+                _LOG.info("resolved: %s", warning.cause, extra={"code": warning.code})
         self._warned = warnings
 
     @contextmanager
@@ -267,7 +269,7 @@ class Health:
             if Channel.CONSENSUS in peer.channels and peer.member in validators
         ]
         offsets_ms = self._mesh.clock_offsets_ms()
-        reported_ms = [offsets_ms[each] for each in connected if each in offsets_ms]
+        reported_ms = [offsets_ms[peer] for peer in connected if peer in offsets_ms]
         attachments, gateway = self._attachments, self.gateway
         in_reach = replica.can_sign + len(connected)
         behind_s = observed.behind_s(now_s, is_behind=self.is_behind())
@@ -313,5 +315,7 @@ class Health:
         waiting = [*self._mempool.oldest_per_sender(now_s, SAMPLED_MAX)]
         if (own := self._mempool.oldest_own) is not None:
             waiting.append(own)
-        waiting_s = max((now_s - max(it.received_s, it.served_s) for it in waiting), default=None)
+        waiting_s = max(
+            (now_s - max(entry.received_s, entry.served_s) for entry in waiting), default=None
+        )
         return None if waiting_s is None else min(idle_s, waiting_s)

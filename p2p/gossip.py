@@ -285,7 +285,7 @@ class Reminders:
         due: list[bytes] = []
         while self._rows and self._rows[0][0] <= now_s and len(due) < count_max:
             due_s, ids = self._rows.popleft()
-            waiting = [each for each in ids if each in held]
+            waiting = [transaction_id for transaction_id in ids if transaction_id in held]
             remaining = count_max - len(due)
             due += waiting[:remaining]
             if waiting[remaining:]:

@@ -189,7 +189,9 @@ class Network:
         return tuple(m for m in list(self._peers) if self.send(m, channel, kind, payload))
 
     def connected(self, channel: Channel) -> list[str]:
-        return sorted([name for name, it in self._peers.items() if it.links[channel].connection])
+        return sorted(
+            [name for name, peer in self._peers.items() if peer.links[channel].connection]
+        )
 
     def peers(self) -> list[PeerView]:
         return [self._view(member) for member in sorted(self._peers)]
@@ -291,7 +293,11 @@ class Network:
         self._trusted = TrustedPeers(
             self._identity,
             {member: peer.address.certificate_der for member, peer in peers},
-            [(member, it.former_certificate) for member, it in peers if it.former_certificate],
+            [
+                (member, peer.former_certificate)
+                for member, peer in peers
+                if peer.former_certificate
+            ],
         )
 
     def _remove(self, member: str, *, forget: bool) -> None:

@@ -116,14 +116,20 @@ class Administrators:
                 statements = process.node.readiness()
             except NotReady:
                 continue
-            found += [each for each in statements if each.readiness.consensus_key == key]
+            found += [
+                statement for statement in statements if statement.readiness.consensus_key == key
+            ]
         return tuple(found)
 
     def readiness_of_validators(self, excluding: str | None = None) -> tuple[SignedReadiness, ...]:
         """Returns the current validators' readiness statements, except that of `excluding`."""
         validators = self._cluster.validators.current
         return self.readiness(
-            {each.member: each.public_key for each in validators if each.member != excluding}
+            {
+                validator.member: validator.public_key
+                for validator in validators
+                if validator.member != excluding
+            }
         )
 
     def announced_key(self, member: str) -> bytes | None:
@@ -139,6 +145,6 @@ class Administrators:
 
     def read(self, key: bytes) -> bytes | None:
         """Returns the state value at `key` on the honest machine with the longest chain."""
-        machines = [each for each in self._cluster.machines.values() if each.honest]
-        furthest = max(machines, key=lambda each: each.height)
+        machines = [machine for machine in self._cluster.machines.values() if machine.honest]
+        furthest = max(machines, key=lambda machine: machine.height)
         return furthest.ledger.pairs.get(keyspace.STATE + key)

@@ -51,7 +51,7 @@ class Adversary:
 
     def others(self) -> list[str]:
         """Returns the names of all other machines."""
-        return [each for each in self.simulation.names if each != self.machine.name]
+        return [name for name in self.simulation.names if name != self.machine.name]
 
     def half(self) -> set[str]:
         """Returns the names of half of the other machines, the same half on every call."""

@@ -30,8 +30,8 @@ class Amendments:
     def change(self, **values: int) -> None:
         """Makes the members vote to set the network parameters given as keyword arguments."""
         named = sorted(values.items())
-        self._cluster.fault("parameters", "", " ".join(f"{name}={each}" for name, each in named))
-        self._request(ParametersChange(tuple(ParameterValue(*each) for each in named)))
+        self._cluster.fault("parameters", "", " ".join(f"{name}={value}" for name, value in named))
+        self._request(ParametersChange(tuple(ParameterValue(*pair) for pair in named)))
 
     def activate(self, subject: RulesActivate) -> None:
         """Makes the members vote to activate the version of the ledger rules in `subject`, even if
@@ -48,7 +48,9 @@ class Amendments:
     def pending(self) -> list[Amendment]:
         """The proposed parameter changes and rule activations that no honest machine has committed
         yet."""
-        self._pending = [each for each in self._pending if not self._is_settled(each)]
+        self._pending = [
+            amendment for amendment in self._pending if not self._is_settled(amendment)
+        ]
         return self._pending
 
     def _request(self, subject: ParametersChange | RulesActivate) -> None:
@@ -60,8 +62,8 @@ class Amendments:
     def _tick(self) -> None:
         pending = self.pending
         self._is_ticking = bool(pending)
-        for each in pending:
-            self._decide(each)
+        for amendment in pending:
+            self._decide(amendment)
         if self._is_ticking:
             self._administrators.schedule(self._tick)
 
@@ -78,7 +80,10 @@ class Amendments:
         history = self._cluster.parameters
         match amendment.subject:
             case ParametersChange(values=values):
-                return all(getattr(history.current, each.name) == each.value for each in values)
+                return all(
+                    getattr(history.current, parameter.name) == parameter.value
+                    for parameter in values
+                )
             case RulesActivate(version=version):
                 decided = history.activation
                 return decided is not None and decided.subject.version >= version

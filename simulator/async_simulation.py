@@ -72,7 +72,9 @@ class AsyncSimulation(AbstractContextManager["AsyncSimulation"]):
     def _all_connected(self) -> bool:
         others = self.simulation.validators.current.n - 1
         processes = (machine.process for machine in self.simulation.machines.values())
-        return all(each is not None and len(each.node.connected()) == others for each in processes)
+        return all(
+            process is not None and len(process.node.connected()) == others for process in processes
+        )
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -133,7 +135,7 @@ class AsyncSimulation(AbstractContextManager["AsyncSimulation"]):
         self.simulation.start(*names)
         for name in names or self.names:
             if name not in self.simulation.running:
-                last = [each for each in self.simulation.trace.last() if each.node == name][-1]
+                last = [event for event in self.simulation.trace.last() if event.node == name][-1]
                 raise NotReached(f"{name} did not start ({last.note}); remove that fault first")
 
     def transaction(self, member: str, *actions: Action) -> bytes:
@@ -220,7 +222,7 @@ class AsyncSimulation(AbstractContextManager["AsyncSimulation"]):
 
     def _failure_note(self, failure: BaseException) -> str:
         kind = "an invariant was violated" if isinstance(failure, Violation) else "last transitions"
-        transitions = [each for each in self.simulation.trace.last() if each.what != "status"]
+        transitions = [event for event in self.simulation.trace.last() if event.what != "status"]
         events = "\n".join(map(str, transitions[-LAST_EVENTS:]))
         return f"{kind}:\n{events}\nmedlock: seed {self.seed}; reproduce: {self._reproduce}"
 

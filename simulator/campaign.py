@@ -47,7 +47,7 @@ def run_all(
     except KeyboardInterrupt:
         report.interrupted = True
         report.missing = sorted({run.seed for run in runs if not run.scenario} - set(report.done))
-    report.failures.sort(key=lambda each: (each.scenario, each.seed))
+    report.failures.sort(key=lambda failure: (failure.scenario, failure.seed))
     return report
 
 

@@ -178,12 +178,12 @@ class Cluster:
     @property
     def byzantine(self) -> set[str]:
         """The members that have a Byzantine machine."""
-        return {each.member for each in self.machines.values() if not each.honest}
+        return {machine.member for machine in self.machines.values() if not machine.honest}
 
     @property
     def running(self) -> list[str]:
         """The machines whose node process is up, including paused ones."""
-        return [name for name, each in self.machines.items() if each.process is not None]
+        return [name for name, machine in self.machines.items() if machine.process is not None]
 
     @property
     def now_s(self) -> float:

@@ -20,7 +20,7 @@ from ledger.schema.record import CategoryOpen
 from simulator.runtime.clocks import EPOCH_MS
 from simulator.runtime.machine import Keyring
 
-NAMES: Final = (*"abcdefghijklm", *(f"o{each}" for each in "abcdefghijklmnopqrstu"))
+NAMES: Final = (*"abcdefghijklm", *(f"o{letter}" for letter in "abcdefghijklmnopqrstu"))
 MEMBERS_MAX: Final = len(NAMES)
 PARAMETERS: Final = Parameters(
     rules_version=2, timeout_base_ms=1_000, timeout_ms_max=8_000, idle_timeout_ms=5_000
@@ -91,7 +91,9 @@ class Consortium:
         """Returns a signed transaction with `count` actions. `make` builds each action from a new
         ID of the sender. By default, each registers a new principal."""
         ids = [owned(self._next_nonce(), administrator_id(sender)) for _ in range(count)]
-        actions = [make(each) if make else enroll_action(each, sender) for each in ids]
+        actions = [
+            make(principal) if make else enroll_action(principal, sender) for principal in ids
+        ]
         return self.transaction(sender, now_ms, *actions)
 
     def with_attachment(self, sender: str, now_ms: int, size: int) -> tuple[bytes, bytes]:
@@ -144,7 +146,7 @@ class Consortium:
             administrator_id(sender),
             nonce,
             now_ms + valid_ms,
-            tuple(ACTION.encode(each) for each in actions),
+            tuple(ACTION.encode(action) for action in actions),
             attachments,
         )
         key = self._administrators[sender]

@@ -92,31 +92,33 @@ class Membership:
     @property
     def pending(self) -> list[Change]:
         """The validator and key changes that no honest machine has committed yet."""
-        self._pending = [each for each in self._pending if not self._is_settled(each)]
+        self._pending = [change for change in self._pending if not self._is_settled(change)]
         return self._pending
 
     def reachable(self, *more: tuple[ChangeKind, str]) -> list[frozenset[str]]:
         """Returns every validator set that could result from the pending admissions and removals.
         The arguments are further (kind, member) changes to treat as pending."""
         sets = [frozenset(self._cluster.validators.current.members)]
-        for kind, member in (*((each.kind, each.member) for each in self.pending), *more):
+        for kind, member in (*((change.kind, change.member) for change in self.pending), *more):
             if kind == "admit":
-                sets += [each | {member} for each in sets]
+                sets += [members | {member} for members in sets]
             elif kind == "remove":
-                sets += [left for each in sets if (left := each - {member})]
+                sets += [left for members in sets if (left := members - {member})]
         return sets
 
     def allows(self, kind: ChangeKind, member: str, faulty: Collection[str]) -> bool:
         """Returns whether it is safe to add the change `kind` for `member` to the pending changes:
         no validator set that could result has more of the `faulty` members than it tolerates."""
         sets = self.reachable((kind, member))
-        return all(len(each.intersection(faulty)) <= faults_max(len(each)) for each in sets)
+        return all(
+            len(members.intersection(faulty)) <= faults_max(len(members)) for members in sets
+        )
 
     def draw_change(self, rng: Random) -> tuple[ChangeKind, str] | None:
         """Picks a random membership change, as (kind, member), for a member that has none pending.
         Returns None if too many changes are pending or none is possible."""
         validators = self._cluster.validators.current.members
-        busy = [each.member for each in self.pending]
+        busy = [change.member for change in self.pending]
         if len(busy) >= PENDING_MAX:
             return None
         idle = [name for name in self._cluster.consortium.names if name not in busy]

@@ -235,9 +235,11 @@ def _core(simulation: Simulation) -> list[str]:
 def _is_enough(simulation: Simulation, core: list[str], later: list[frozenset[str]]) -> bool:
     machines, history = simulation.machines, simulation.validators
     known = max(machines[name].height for name in core)
-    before = [set(history.at(each).members) for each in range(known + 1, history.decided + 2)]
+    before = [set(history.at(height).members) for height in range(known + 1, history.decided + 2)]
     members = {machines[name].member for name in core}
-    return all(len(members & each) >= quorum(len(each)) for each in (*before, *later))
+    return all(
+        len(members & validators) >= quorum(len(validators)) for validators in (*before, *later)
+    )
 
 
 def require_liveness(simulation: Simulation, core: list[str], views: DecisionViews) -> None:
@@ -282,11 +284,11 @@ def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
     )
 
     processes = [simulation.machines[name].process for name in core]
-    stores = [each.node.parts.attachments for each in processes if each is not None]
+    stores = [process.node.parts.attachments for process in processes if process is not None]
 
     def is_complete(entry: Entry) -> bool:
         return entry.inline is not None or all(
-            any(store.has(each) for store in stores) for each in entry.attachments
+            any(store.has(digest) for store in stores) for digest in entry.attachments
         )
 
     def waits(submission: Submission) -> bool:
@@ -298,7 +300,11 @@ def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
             and is_complete(entry)
         )
 
-    waiting = [each for each in simulation.submissions if each.node in core and waits(each)]
+    waiting = [
+        submission
+        for submission in simulation.submissions
+        if submission.node in core and waits(submission)
+    ]
     require(
         simulation,
         lambda: not any(map(waits, waiting)),
@@ -356,7 +362,7 @@ def _await_receipt_heights(
     simulation: Simulation, receipts: list[Submission], names: list[str]
 ) -> None:
     """Waits until the nodes in `names` reach the highest block height among `receipts`."""
-    highest = max((each.place.height for each in receipts if each.place), default=0)
+    highest = max((receipt.place.height for receipt in receipts if receipt.place), default=0)
     require(
         simulation,
         lambda: all(simulation.height(name) >= highest for name in names),
@@ -436,7 +442,7 @@ def require_receipts(simulation: Simulation, honest: list[str]) -> None:
     if not receipts:
         return
     _await_receipt_heights(simulation, receipts, honest)
-    last = max(receipts, key=lambda each: each.place.height if each.place else 0)
+    last = max(receipts, key=lambda receipt: receipt.place.height if receipt.place else 0)
     for name in honest:
         process = simulation.machines[name].process
         assert process is not None, "every node must be running after convergence"

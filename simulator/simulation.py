@@ -173,7 +173,7 @@ class Simulation(Cluster):
         for name in names:
             if self.machines[name].process is not None:
                 raise ValueError(f"{name} is already running; crash it before you restart it")
-        for name in names or [each for each in self.names if each not in self.running]:
+        for name in names or [name for name in self.names if name not in self.running]:
             self._start(self.machines[name])
 
     restart = start
@@ -311,12 +311,12 @@ class Simulation(Cluster):
             return  # the process has already ended
         causes = _causes(failure) if failure is not None else []
         reason = (
-            "; ".join(f"{type(each).__name__}: {each}" for each in causes)
+            "; ".join(f"{type(cause).__name__}: {cause}" for cause in causes)
             or "the node's main task returned"
         )
         if len(causes) == 1 and isinstance(causes[0], UpgradeRequired):
             self._outdated(machine, causes[0])
-        elif not causes or not all(isinstance(each, OSError | StoreProblem) for each in causes):
+        elif not causes or not all(isinstance(cause, OSError | StoreProblem) for cause in causes):
             height = process.node.engine.replica.height
             self.report(
                 Violation("stopped", machine.name, height, f"the node stopped itself: {reason}")
@@ -386,9 +386,9 @@ class Simulation(Cluster):
                 if group_of.setdefault(self.machines[name].name, index) != index:
                     raise ValueError(f"{name} is in more than one group; list each node once")
         pairs = [
-            (one, other)
-            for one, other in permutations(self.names, 2)
-            if one not in group_of or group_of[one] != group_of.get(other)
+            (name, other)
+            for name, other in permutations(self.names, 2)
+            if name not in group_of or group_of[name] != group_of.get(other)
         ]
         label = " | ".join("".join(sorted(group)) for group in groups)
         self._cut_links(pairs, label, abrupt=abrupt)
@@ -396,7 +396,7 @@ class Simulation(Cluster):
     def isolate(self, *names: str, abrupt: bool = False) -> None:
         """Cuts each of `names` off from all other machines. Connections time out, or break
         immediately if `abrupt`."""
-        rest = {each for each in self.names if each not in names}
+        rest = {name for name in self.names if name not in names}
         self.partition(rest, *({name} for name in names), abrupt=abrupt)
 
     def cut_one_way(self, source: str, target: str) -> None:
@@ -411,7 +411,7 @@ class Simulation(Cluster):
 
     def bridge(self, name: str) -> None:
         """Splits the other machines into two halves that are connected only through `name`."""
-        others = [each for each in self.names if each != name]
+        others = [other for other in self.names if other != name]
         half = set(others[: len(others) // 2])
         pairs = [(a, b) for a, b in permutations(others, 2) if (a in half) != (b in half)]
         self._cut_links(pairs, f"bridge {name}")
@@ -495,7 +495,7 @@ class Simulation(Cluster):
     def acknowledged(self) -> list[Submission]:
         """The submissions of clients and administrators that have a receipt, even of a failure."""
         submissions = [*self.submissions, *self.administrators.submissions]
-        return [each for each in submissions if each.place is not None]
+        return [submission for submission in submissions if submission.place is not None]
 
     # Time
 
@@ -624,5 +624,5 @@ class Simulation(Cluster):
 def _causes(failure: BaseException) -> list[BaseException]:
     """Returns the leaves of an exception group."""
     if isinstance(failure, BaseExceptionGroup):
-        return [cause for each in failure.exceptions for cause in _causes(each)]
+        return [cause for inner in failure.exceptions for cause in _causes(inner)]
     return [failure]

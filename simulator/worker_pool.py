@@ -90,8 +90,8 @@ class _Pool[Task, Result]:
 
     def run(self) -> Iterator[Result | WorkerFailure[Task]]:
         while self._workers:
-            ready = wait([each.connection for each in self._workers], _LOOK_S)
-            for worker in [each for each in self._workers if each.connection in ready]:
+            ready = wait([worker.connection for worker in self._workers], _LOOK_S)
+            for worker in [worker for worker in self._workers if worker.connection in ready]:
                 yield from self._listen(worker)
             self._kill_late()
         while self._tasks:

@@ -162,7 +162,7 @@ class AttachmentStore:
 
     def lacking(self, hashes: Iterable[bytes]) -> list[bytes]:
         """Returns the hashes, among those given, of attachments that are not stored here."""
-        return [each for each in self._pending.others(hashes) if not self._holds(each)]
+        return [digest for digest in self._pending.others(hashes) if not self._holds(digest)]
 
     def erased(self, digest: bytes) -> bool:
         """Returns whether the attachment was permanently erased."""
@@ -171,7 +171,7 @@ class AttachmentStore:
     def committed(self, hashes: Iterable[bytes]) -> set[bytes]:
         """Returns the given attachment hashes that a block has committed, even if not stored."""
         with self.lock:
-            return {each for each in self._pending.others(hashes) if self._is_known(each)}
+            return {digest for digest in self._pending.others(hashes) if self._is_known(digest)}
 
     def is_awaited(self, digest: bytes) -> bool:
         """Returns whether the attachment is committed, and this node still has to fetch it."""
@@ -184,14 +184,18 @@ class AttachmentStore:
 
     def awaited_among(self, hashes: Iterable[bytes]) -> list[bytes]:
         """Returns those of the committed attachments in `hashes` that this node has to fetch."""
-        return [each for each in hashes if self.is_awaited(each)] if self._missing else []
+        return [digest for digest in hashes if self.is_awaited(digest)] if self._missing else []
 
     def absent_among(self, hashes: Iterable[bytes]) -> list[bytes]:
         """Returns the given attachment hashes that are committed but not stored here, including
         those that this node fetches only on demand."""
         if not self.has_remote:
             return self.awaited_among(hashes)
-        return [it for it in hashes if self.is_awaited(it) or self._remote_size(it) is not None]
+        return [
+            digest
+            for digest in hashes
+            if self.is_awaited(digest) or self._remote_size(digest) is not None
+        ]
 
     def _remote_size(self, digest: bytes) -> int | None:
         raw = self._index.get(keyspace.REMOTE + digest) if self.has_remote else None
@@ -264,7 +268,7 @@ class AttachmentStore:
                 more[owner] = more.get(owner, 0) + len(fresh[digest])
             self._pending.check(more)
             stored = set(fresh)
-            large = [each for each, raw in fresh.items() if len(raw) >= LARGE_BYTES_MIN]
+            large = [digest for digest, raw in fresh.items() if len(raw) >= LARGE_BYTES_MIN]
             for digest in large:
                 self._put_large(digest, fresh.pop(digest), owners.get(digest, NOBODY))
             if fresh:
@@ -372,15 +376,15 @@ class AttachmentStore:
         is in `named` or was passed to `claim`."""
         with self.lock:
             old = self.expired(before_ms, named)
-            self.drop([each for each in old if each not in self._claimed])
+            self.drop([digest for digest in old if digest not in self._claimed])
         self.finish_erasures()
 
     def expired(self, before_ms: int, named: Container[bytes]) -> list[bytes]:
         """Returns the hashes of the uncommitted attachments that arrived before `before_ms`, except
         those in `named`, which the caller still needs."""
         with self.lock:
-            old = (each.hash for each in self._pending if each.arrived_ms < before_ms)
-            return [each for each in old if each not in named]
+            old = (pending.hash for pending in self._pending if pending.arrived_ms < before_ms)
+            return [digest for digest in old if digest not in named]
 
     def awaited(self, after: bytes = b"", count_max: int | None = None) -> list[bytes]:
         """Returns up to `count_max` hashes of committed attachments that this node has to fetch,
@@ -389,7 +393,9 @@ class AttachmentStore:
         with self.lock:
             pairs = self._index.scan(start, keyspace.after_prefix(keyspace.AWAITED))
             hashes = (key[len(keyspace.AWAITED) :] for key, _ in pairs)
-            return list(islice((each for each in hashes if each not in self._arrived), count_max))
+            return list(
+                islice((digest for digest in hashes if digest not in self._arrived), count_max)
+            )
 
     def stored(self) -> Iterator[bytes]:
         """Yields the hashes of the synced attachments, in sorted order."""
@@ -398,7 +404,7 @@ class AttachmentStore:
     def pending(self) -> list[PendingAttachment]:
         """Returns the attachments that are not committed yet, oldest first."""
         with self.lock:
-            return sorted(self._pending, key=lambda each: (each.arrived_ms, each.hash))
+            return sorted(self._pending, key=lambda pending: (pending.arrived_ms, pending.hash))
 
     @property
     def pending_bytes(self) -> int:
@@ -414,7 +420,7 @@ class AttachmentStore:
         Small ones are overwritten on disk at once. Overwriting a large one takes seconds, so that
         is left to `finish_erasures`."""
         with self.lock:
-            pending = [each for each in dict.fromkeys(hashes) if each in self._pending]
+            pending = [digest for digest in dict.fromkeys(hashes) if digest in self._pending]
             self._overwrite(self._unlist(pending, marker=None), defers_files=True)
 
     def erase(self, hashes: Iterable[bytes]) -> None:
@@ -427,7 +433,7 @@ class AttachmentStore:
         yet. Their content is overwritten later, by `finish_erasures` or when the store reopens."""
         with self.lock:
             self._check_usable()
-            fresh = [each for each in dict.fromkeys(hashes) if not self.erased(each)]
+            fresh = [digest for digest in dict.fromkeys(hashes) if not self.erased(digest)]
             self._unlist(fresh, marker=_ERASED)
 
     def finish_erasures(self) -> None:
@@ -435,7 +441,9 @@ class AttachmentStore:
         with self._erasing:
             with self.lock:
                 begun = [
-                    it for it, digest in self._writers.items() if digest and self.erased(digest)
+                    writer
+                    for writer, digest in self._writers.items()
+                    if digest and self.erased(digest)
                 ]
             for writer in begun:
                 writer.close()
@@ -496,7 +504,7 @@ class AttachmentStore:
 
     def mark_objects_deleted(self, hashes: Iterable[bytes]) -> None:
         """Records that the object store no longer has these erased attachments."""
-        self._index.write_batch([(keyspace.ERASED_OBJECT + each, None) for each in hashes])
+        self._index.write_batch([(keyspace.ERASED_OBJECT + digest, None) for digest in hashes])
 
     def close(self) -> None:
         """Syncs and closes the files, so that another process can open the store."""
@@ -569,7 +577,7 @@ class AttachmentStore:
         """Returns the attachment `hashes` that a full quota can keep out: those that no
         proposed or committed block refers to."""
         claimed, absent = self._claimed, set(self.absent_among(hashes))
-        return [each for each in hashes if each not in claimed and each not in absent]
+        return [digest for digest in hashes if digest not in claimed and digest not in absent]
 
     def _wanted(self, hashes: Iterable[bytes]) -> list[bytes]:
         """Returns those attachment `hashes` whose content is not stored here yet. Raises
@@ -689,10 +697,10 @@ class AttachmentStore:
             return
         changes: Changes = [(keyspace.DOOMED + location.encode(), None) for location in locations]
         try:
-            for each in locations:
-                if defers_files and each.pack == OWN_FILE:
+            for doomed in locations:
+                if defers_files and doomed.pack == OWN_FILE:
                     # Rename the file, because the same content may arrive again before it is wiped.
-                    self._dropped.append(self._files.set_aside(each, self._next_incoming()))
+                    self._dropped.append(self._files.set_aside(doomed, self._next_incoming()))
             self._files.overwrite(locations)
             with self.lock:
                 self.sync()  # A pack's saved count must not include unsynced attachments.

@@ -55,7 +55,8 @@ def block_changes(
     count = transactions_before + len(transaction_ids)
     pack = _POSITION.pack
     changes: Changes = [
-        (prefix + each, pack(height, index)) for index, each in enumerate(transaction_ids)
+        (prefix + transaction_id, pack(height, index))
+        for index, transaction_id in enumerate(transaction_ids)
     ]
     changes += [
         (keyspace.TRANSACTIONS_COUNT, count.to_bytes(8, "big")),
@@ -65,7 +66,7 @@ def block_changes(
         (at_height(keyspace.TRANSACTION_IDS, height), b"".join(transaction_ids)),
         (keyspace.HEIGHT_OF_BLOCK + block.header.hash, height.to_bytes(8, "big")),
     ]
-    if not all(each.ok for each in results):
+    if not all(result.ok for result in results):
         timestamp = block.header.timestamp_ms.to_bytes(8, "big")
         changes.append((at_height(keyspace.REJECTING, height), timestamp))
     if certificate is not None:
@@ -89,7 +90,7 @@ class BlockReader:
 
     def headers(self, first: int, limit: int) -> list[Header]:
         """Returns up to `limit` headers starting at height `first`."""
-        start, stop = (at_height(keyspace.HEADER, each) for each in (first, first + limit))
+        start, stop = (at_height(keyspace.HEADER, height) for height in (first, first + limit))
         return [HEADER.decode(raw) for _, raw in self._pairs.scan(start, stop)]
 
     def block(self, height: int) -> Block | None:

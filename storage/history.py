@@ -46,8 +46,10 @@ class HistoryTree:
     def path(self, height: int, last: Header) -> tuple[bytes, ...]:
         """Returns the audit path of block `height` in the tree that ends with the block `last`."""
         return tuple(
-            self.root(it.start, last) if last.height in it else self._subtree(it.stop, len(it))
-            for it in siblings(height, last.height + 1)
+            self.root(sibling.start, last)
+            if last.height in sibling
+            else self._subtree(sibling.stop, len(sibling))
+            for sibling in siblings(height, last.height + 1)
         )
 
 

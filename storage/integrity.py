@@ -199,7 +199,7 @@ def _check_bodies(store: LedgerStore, tip: Header) -> None:
             and certificate.block_hash == header.hash
             and MerkleTree(block.transactions).root == header.transaction_root
             and result_tree(results).root == header.result_root
-            and store.transaction_ids(height) == [each.id for each in signed]
+            and store.transaction_ids(height) == [transaction.id for transaction in signed]
         )
         if not intact:
             raise StoreDamaged("store.block_damaged", f"block {height} does not match its header")

@@ -98,18 +98,20 @@ class LevelKeyValues:
         if not (path / "CURRENT").exists():
             return LevelKeyValues.open(path)  # This raises the usual error for a missing database.
         listings = [path / "CURRENT", *path.glob("MANIFEST-*")]
-        listed_ns = max(each.stat().st_mtime_ns for each in listings)
-        tables = sorted(path.glob("*.ldb"), key=lambda each: (len(each.name), each), reverse=True)
+        listed_ns = max(listing.stat().st_mtime_ns for listing in listings)
+        tables = sorted(
+            path.glob("*.ldb"), key=lambda table: (len(table.name), table), reverse=True
+        )
         # LevelDB reuses the names of tables that it had not listed yet when it stopped.
-        recent = takewhile(lambda each: each.st_mtime_ns >= listed_ns, map(Path.stat, tables))
+        recent = takewhile(lambda stat: stat.st_mtime_ns >= listed_ns, map(Path.stat, tables))
         # After `cp -r`, every table may look recent. Beyond the limit, LevelDB can at worst
         # overwrite an unlisted table, which it would delete at the next start anyway.
-        totals = accumulate(each.st_size for each in recent)
+        totals = accumulate(stat.st_size for stat in recent)
         unlisted = tables[: sum(total <= _COPIED_BYTES_MAX for total in totals)]
-        for each in (*listings, *unlisted):
-            shutil.copyfile(each, scratch / each.name)
-        for each in (*tables[len(unlisted) :], *path.glob("*.log")):
-            (scratch / each.name).symlink_to(each.absolute())
+        for file in (*listings, *unlisted):
+            shutil.copyfile(file, scratch / file.name)
+        for file in (*tables[len(unlisted) :], *path.glob("*.log")):
+            (scratch / file.name).symlink_to(file.absolute())
         database = _open(scratch, None, BLOCK_CACHE_BYTES, WRITE_BUFFER_BYTES, original=path)
         return LevelKeyValues(scratch, database, path)
 

@@ -164,10 +164,10 @@ class ObjectStore:
         """Yields the hash and size of each object whose hash begins with `start`, in the order of
         the hashes."""
         with self._translated():
-            for each in self._client.list_objects(self._bucket, self._prefix + start.hex()):
-                name = str(each.object_name).removeprefix(self._prefix)
+            for stored in self._client.list_objects(self._bucket, self._prefix + start.hex()):
+                name = str(stored.object_name).removeprefix(self._prefix)
                 if re.fullmatch("[0-9a-f]{64}", name):
-                    yield bytes.fromhex(name), each.size or 0
+                    yield bytes.fromhex(name), stored.size or 0
 
     def close(self) -> None:
         self._http.clear()

@@ -63,9 +63,9 @@ class RecentIds:
             self._previous_count, self.current_count = self.current_count, 0
             self._full_at_ms = timestamp_ms + self.window_ms
         present, shift = self._current, self._shift
-        for each in ids:
+        for transaction_id in ids:
             self.current_count += 1
-            position = int.from_bytes(each[:8], "big") >> shift
+            position = int.from_bytes(transaction_id[:8], "big") >> shift
             page = present.get(position >> _PAGE_BITS)
             if page is None:
                 page = present[position >> _PAGE_BITS] = bytearray(_PAGE_BYTES)

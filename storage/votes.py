@@ -175,7 +175,7 @@ class VoteStore:
         while True:
             entry, check = _decode(frame), frame[:_HASH_BYTES]
             blocks = {name: raw for name, raw in blocks.items() if name not in entry.dropped}
-            blocks |= {each.name: each.raw for each in entry.added}
+            blocks |= {block.name: block.raw for block in entry.added}
             frame = _intact(log, end, check) or _intact(log, self._half + end, check)
             if not frame:
                 return entry, blocks
@@ -281,8 +281,8 @@ class VoteStore:
         wanted = {name: known[name] for name in sorted({*blocks, *keep})}
         assert len(wanted) <= BLOCKS_MAX
         assert max(map(len, (record, *wanted.values()))) <= RECORD_BYTES_MAX
-        every, sequence = tuple([_Block(*each) for each in wanted.items()]), self._sequence + 1
-        added = tuple([each for each in every if each.name not in self._blocks])
+        every, sequence = tuple([_Block(*pair) for pair in wanted.items()]), self._sequence + 1
+        added = tuple([block for block in every if block.name not in self._blocks])
         dropped = tuple([name for name in self._blocks if name not in wanted])
         body = _ENTRY.encode(_Entry(sequence, record, added, dropped))
         end = self._end + _whole_pages(_HEAD_BYTES + len(body))

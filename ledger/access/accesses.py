@@ -126,12 +126,12 @@ def check_may_ask(
     `member`. A member that treats patients can still ask for what a denial leaves out."""
     patient, treats = owner_of(action.request), treats_patients(state, member)
     grantees = (requester, organization_owner(member))
-    for each, grantee in product(person_of(state, patient).covering(patient), grantees):
+    for covering_id, grantee in product(person_of(state, patient).covering(patient), grantees):
         asked = {
             *action.categories,
-            *(counterpart(state, it, patient, each) for it in action.categories),
+            *(counterpart(state, category, patient, covering_id) for category in action.categories),
         }
-        for denial in denials(state, each, grantee, at_ms):
+        for denial in denials(state, covering_id, grantee, at_ms):
             is_covered = (
                 denial.data_period is None
                 and not set(action.purposes).isdisjoint(denial.covered_purposes)
@@ -143,8 +143,8 @@ def check_may_ask(
 
 def _open_requests(request: Request, patient: bytes) -> Iterator[tuple[bytes, RequestEntry]]:
     """Yields (id, entry) for the open requests of the sender's organization to this person."""
-    for each in person_of(request.state, patient).ids:
-        if latest := REQUEST_LATEST.get(request.state, each, request.author):
+    for person_id in person_of(request.state, patient).ids:
+        if latest := REQUEST_LATEST.get(request.state, person_id, request.author):
             entry = ACCESS_REQUEST.get(request.state, latest.request)
             assert entry is not None, "an indexed access request is missing from the state"
             if entry.effect is None and request.block.timestamp_ms < entry.open_until_ms:
@@ -223,7 +223,7 @@ def log(request: Request, action: AccessLog) -> None:
     state, patient, now_ms = request.state, owner_of(action.access), request.block.timestamp_ms
     actor = _actor(request, action)
     found = _targets(state, action, patient)
-    targets = [each for each in found if each is not None]
+    targets = [target for target in found if target is not None]
     flagged = False
     if action.basis == "lookup":
         _check_lookup(request, actor, patient)
@@ -242,7 +242,7 @@ def log(request: Request, action: AccessLog) -> None:
             # A gateway must not be able to blame a read on someone outside its organization.
             actor = Actor(request.sender, actor.organization)
     # A dict rather than a set, because the order of the contents is stored in the state.
-    contents = dict.fromkeys(AccessedContent(each.category, each.author) for each in targets)
+    contents = dict.fromkeys(AccessedContent(target.category, target.author) for target in targets)
     entry = AccessEntry(
         actor.principal,
         actor.organization,
@@ -353,7 +353,7 @@ def basis_permits(  # noqa: PLR0911 - one visible match
             return author_right(state, actor, fitting, claim.purpose) is not None
         case "consent":
             fitting = applicable_consents(state, actor, target, claim.purpose, at_ms)
-            named = [each.consent for each in deciding(fitting)]
+            named = [match.consent for match in deciding(fitting)]
             return permits(fitting) and claim.cited in named
         case _:
             found = open_emergency(state, actor, target, claim.purpose, at_ms)
@@ -372,8 +372,9 @@ def _was_permitted(
             # A record that has changed since the first access may be in another category now.
             is_changed = (target.recorded_ms or 0) >= logged_ms(first)
             if target.patient != owner_of(first) or not any(
-                each.author == target.author and (is_changed or each.category == target.category)
-                for each in contents
+                content.author == target.author
+                and (is_changed or content.category == target.category)
+                for content in contents
             ):
                 return False
         return True
@@ -381,7 +382,7 @@ def _was_permitted(
     if patient is None or patient.kind != "patient" or action.basis not in DEFERRABLE:
         return False
     at_ms = min(deferred.accessed_ms, request.block.timestamp_ms)
-    return all(basis_permits(state, actor, each, action, at_ms) for each in targets)
+    return all(basis_permits(state, actor, target, action, at_ms) for target in targets)
 
 
 def repeatable(
@@ -484,7 +485,8 @@ def introduce(request: Request, action: ReaderIntroduce) -> None:
     check_not_erased(request.state, patient, "access")
     # Any member can log a read of records that it never wrote, and could pass off text as a name.
     is_real = access.basis == "consent" or any(
-        CATEGORY.get(request.state, patient, each.category, each.author) for each in access.contents
+        CATEGORY.get(request.state, patient, content.category, content.author)
+        for content in access.contents
     )
     if (access.flagged or not is_real) and not treats_patients(request.state, request.member):
         raise Rejected("owner.not_permitted", "access")

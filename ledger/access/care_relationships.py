@@ -139,13 +139,13 @@ def named_categories(state: EntryReader, actor: Actor, patient: bytes) -> set[by
     """Returns the patient's categories that may get a different access decision for `actor` than
     all the rest: built-in ones, and those named by a consent, revocation, erasure or emergency."""
     named = set(derived_categories(patient).values())
-    named.update(each.category for each in scope_of(state, patient).categories)
-    for each in person_of(state, patient).covering(patient):
-        for consent in _consents(state, actor, each):
+    named.update(scope.category for scope in scope_of(state, patient).categories)
+    for covering_id in person_of(state, patient).covering(patient):
+        for consent in _consents(state, actor, covering_id):
             named.update(consent.categories)
     assert actor.organization is not None, "a staff member must belong to an organization"
     emergencies = latest_emergencies(state, patient, actor.organization)
-    return named.union(*(each.categories for _, each in emergencies))
+    return named.union(*(emergency.categories for _, emergency in emergencies))
 
 
 def _record_times(
@@ -157,8 +157,10 @@ def _record_times(
     then 0 and the start and end of each such period. Block time `at_ms` replaces a later end.
     """
     yield None
-    for each in person_of(state, patient).covering(patient):
-        for period in filter(None, (it.data_period for it in _consents(state, actor, each))):
+    for covering_id in person_of(state, patient).covering(patient):
+        for period in filter(
+            None, (consent.data_period for consent in _consents(state, actor, covering_id))
+        ):
             yield from (0, period.start_ms, min(period.end_ms, at_ms))
 
 

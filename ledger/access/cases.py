@@ -65,9 +65,11 @@ def cases_of(
     of `member` and began in [`from_ms`, `until_ms`), as (cursor, case) pairs, oldest first."""
     view = decoded(state)
     listed = CASE_HISTORY.scan(view, organization_owner(member), max(after, time_bytes(from_ms)))
-    found: Iterator[tuple[bytes, Case]] = ((cursor, _case(view, each)) for cursor, each in listed)
+    found: Iterator[tuple[bytes, Case]] = (
+        (cursor, _case(view, case_id)) for cursor, case_id in listed
+    )
     if until_ms is not None:
-        found = takewhile(lambda each: each[1].opened_ms < until_ms, found)
+        found = takewhile(lambda row: row[1].opened_ms < until_ms, found)
     return tuple(islice(found, limit))
 
 

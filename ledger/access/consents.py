@@ -80,8 +80,8 @@ def grant(request: Request, action: ConsentGrant) -> None:
         _check_not_denied(request, action, entry, organization)
     CONSENT.put(request.state, action.consent, entry=entry)
     if action.effect == "deny":
-        for each, permission in _superseded(request, action.consent, entry)[:ENDED_MAX]:
-            end_consent(request, each, permission)
+        for superseded_id, permission in _superseded(request, action.consent, entry)[:ENDED_MAX]:
+            end_consent(request, superseded_id, permission)
     list_consent(request, action.consent)
     for index, key in enumerate(action.standing):
         _grant_key(request, action, key, organization, f"standing[{index}]")
@@ -95,10 +95,10 @@ def _superseded(
     """Returns (id, entry) for the permissions that a new denial covers and its owner may revoke."""
     state, now_ms, owner = request.state, request.block.timestamp_ms, owner_of(consent)
     return [
-        (each, entry)
+        (consent_id, entry)
         for patient in person_of(state, owner).merged(owner)
         if owner in revokers(state, patient, now_ms)
-        for each, entry in listed_consents(state, patient, grantee_of(consent)).items()
+        for consent_id, entry in listed_consents(state, patient, grantee_of(consent)).items()
         if _covers(_translated(state, denial, owner, patient), entry, now_ms)
     ]
 
@@ -113,8 +113,12 @@ def revokers(state: EntryReader, patient: bytes, at_ms: int) -> tuple[bytes, ...
     if len(person.ids) == 1 or person.links(patient, "joins"):
         return (patient,)
     merged = person.merged(patient)
-    has_card = any(has_keys(state, each) for each in merged)
-    return tuple(it for it in person.governors(patient, at_ms) if it in merged or not has_card)
+    has_card = any(has_keys(state, merged_id) for merged_id in merged)
+    return tuple(
+        governor
+        for governor in person.governors(patient, at_ms)
+        if governor in merged or not has_card
+    )
 
 
 def _translated(
@@ -133,10 +137,10 @@ def _check_not_denied(
     owner = owner_of(action.consent)
     for patient, denied in product(person_of(state, owner).covering(owner), grantees):
         permission = _translated(state, entry, owner, patient)
-        for each in listed_consents(state, patient, denied).values():
-            if each.is_own_denial and (
-                _covers(each, permission, now_ms)
-                or (action.standing and _overlap(patient, each, permission, now_ms))
+        for listed in listed_consents(state, patient, denied).values():
+            if listed.is_own_denial and (
+                _covers(listed, permission, now_ms)
+                or (action.standing and _overlap(patient, listed, permission, now_ms))
             ):
                 raise Rejected("proxy.patient_denied", "consent")
 
@@ -144,7 +148,7 @@ def _check_not_denied(
 def denials(state: EntryReader, patient: bytes, grantee: bytes, at_ms: int) -> list[ConsentEntry]:
     """Returns the patient's active denials for a clinician or an organization."""
     found = listed_consents(state, patient, grantee).values()
-    return [each for each in found if each.effect == "deny" and each.is_active(at_ms)]
+    return [consent for consent in found if consent.effect == "deny" and consent.is_active(at_ms)]
 
 
 def copy_denials(request: Request, patient: bytes, other: bytes) -> None:
@@ -154,9 +158,9 @@ def copy_denials(request: Request, patient: bytes, other: bytes) -> None:
     """
     listed = (
         consent
-        for each in person_of(request.state, patient).covering(patient)
-        if each != other
-        for _, entry in request.state.scan(ACTIVE_CONSENTS.prefix_for(each), ACTIVE_CONSENTS)
+        for covering_id in person_of(request.state, patient).covering(patient)
+        if covering_id != other
+        for _, entry in request.state.scan(ACTIVE_CONSENTS.prefix_for(covering_id), ACTIVE_CONSENTS)
         for consent in entry.consents
     )
     consents = list(islice(listed, COPIED_CONSENTS_MAX + 1))
@@ -186,10 +190,10 @@ def listed_consents(
 ) -> dict[bytes, ConsentEntry]:
     """Returns, by id, the patient's unrevoked consents for `grantee`. Some may have expired."""
     listed, found = ACTIVE_CONSENTS.get(state, patient, grantee), {}
-    for each in () if listed is None else listed.consents:
-        entry = CONSENT.get(state, each)
+    for consent_id in () if listed is None else listed.consents:
+        entry = CONSENT.get(state, consent_id)
         assert entry is not None, "an indexed consent is missing from the state"
-        found[each] = entry
+        found[consent_id] = entry
     return found
 
 
@@ -219,15 +223,18 @@ def _covers(denial: ConsentEntry, other: ConsentEntry, at_ms: int) -> bool:
 def _overlap(patient: bytes, a: ConsentEntry, b: ConsentEntry, at_ms: int) -> bool:
     """Returns True if the patient's consents `a` and `b` can apply to one read from `at_ms` on."""
     shared = [
-        all(covers_category(it.effect, it.categories, patient, category) for it in (a, b))
+        all(
+            covers_category(consent.effect, consent.categories, patient, category)
+            for consent in (a, b)
+        )
         for category in (*a.categories, *b.categories)
     ]
     return (
         not set(a.covered_purposes).isdisjoint(b.covered_purposes)
         and (not shared or any(shared))
         and all(
-            max(one.start_ms, other.start_ms) < min(one.end_ms, other.end_ms)
-            for one, other in _periods(a, b, at_ms)
+            max(period.start_ms, other.start_ms) < min(period.end_ms, other.end_ms)
+            for period, other in _periods(a, b, at_ms)
         )
     )
 
@@ -255,13 +262,13 @@ def overriding(
                 if denied in {grantee, organization}
                 else {}
             )
-            for each, entry in listed.items():
+            for consent_id, entry in listed.items():
                 is_narrower = specificity(entry, clinician=grantee != organization) > rank
                 wins = entry.effect == "permit" and is_narrower and not entry.yields_to(denial)
                 if wins and _overlap(
                     patient, _translated(state, denial, owner, patient), entry, at_ms
                 ):
-                    yield each
+                    yield consent_id
 
 
 def list_consent(request: Request, consent: bytes) -> None:
@@ -273,7 +280,11 @@ def list_consent(request: Request, consent: bytes) -> None:
         ACTIVE_CONSENTS.key(patient, grantee),
         listed_consents(request.state, patient, grantee),
     )
-    kept = [each for each, entry in listed.items() if now_ms < entry.remaining(now_ms).end_ms]
+    kept = [
+        consent_id
+        for consent_id, entry in listed.items()
+        if now_ms < entry.remaining(now_ms).end_ms
+    ]
     if len(kept) >= ACTIVE_CONSENTS_MAX:
         raise Rejected("consent.too_many", "consent")
     request.state.write(key, ACTIVE_CONSENTS, ConsentsEntry(tuple(sorted([*kept, consent]))))
@@ -321,7 +332,7 @@ def revoke(request: Request, action: ConsentRevoke) -> None:
 def revoke_permissions(request: Request, patient: bytes) -> None:
     """Revokes all permissions that rest on a patient's provisional keys, as they are withdrawn."""
     listed = request.state.scan(ACTIVE_CONSENTS.prefix_for(patient), ACTIVE_CONSENTS)
-    for consent in [each for _, entry in listed for each in entry.consents]:
+    for consent in [consent_id for _, entry in listed for consent_id in entry.consents]:
         entry = CONSENT.get(request.state, consent)
         if entry is not None and entry.effect == "permit" and entry.by_staff is None:
             end_consent(request, consent, entry)

@@ -370,8 +370,8 @@ def applicable_consents(
     ]
     # The second sort is stable, so denials stay ahead of equally specific permissions. `permits`
     # and `deciding` depend on that.
-    found.sort(key=lambda each: (each.effect == "permit", each.consent))
-    found.sort(key=lambda each: each.specificity, reverse=True)
+    found.sort(key=lambda match: (match.effect == "permit", match.consent))
+    found.sort(key=lambda match: match.specificity, reverse=True)
     return tuple(found) if len(person.ids) == 1 else _strictest(person, target.patient, found)
 
 
@@ -393,8 +393,8 @@ def _strictest(person: Person, patient: bytes, found: list[Considered]) -> tuple
     """Weighs the sorted consents `found` on each side of a join separately. If only one side
     denies, returns that side's consents, so that no permission overrides the other's denial."""
     merged = person.merged(patient)
-    own = [each for each in found if owner_of(each.consent) in merged]
-    cards = [each for each in found if owner_of(each.consent) not in merged]
+    own = [match for match in found if owner_of(match.consent) in merged]
+    cards = [match for match in found if owner_of(match.consent) not in merged]
     denying = [side for side in (own, cards) if side and not permits(side)]
     return tuple(denying[0] if len(denying) == 1 else found)
 
@@ -509,7 +509,7 @@ def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple
     if entry.effect == "permit" or not treats_patients(state, member) or is_app(state, grantee):
         return ()
     found: list[Exemption] = []
-    treats = any(each in entry.covered_purposes for each in TREATMENT)
+    treats = any(treatment in entry.covered_purposes for treatment in TREATMENT)
     if owner is not None and treats and has_duty_to_treat(state, member):
         found.append("author.duty_to_treat")
     if EMERGENCY_PURPOSE in entry.covered_purposes:
@@ -520,13 +520,13 @@ def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple
 def deciding(considered: Sequence[Considered]) -> tuple[Considered, ...]:
     """Returns the consents that decide a read: those tied for most specific in `considered`, which
     lists the applicable consents, most specific first."""
-    return tuple(each for each in considered if each.specificity == considered[0].specificity)
+    return tuple(match for match in considered if match.specificity == considered[0].specificity)
 
 
 def _why_denied(considered: Sequence[Considered]) -> Why:
     if not considered:
         return "nothing_permits"
-    if any(each.effect == "permit" for each in deciding(considered)):
+    if any(match.effect == "permit" for match in deciding(considered)):
         return "consent.contradicted"
     return "consent.denies"
 
@@ -549,8 +549,8 @@ def latest_emergencies(
 ) -> Iterator[tuple[bytes, EmergencyEntry]]:
     """Yields (id, entry) of the latest emergency that `member` opened for `patient`, and likewise
     for each id that covers `patient`."""
-    for each in person_of(state, patient).covering(patient):
-        if latest := EMERGENCY_LATEST.get(state, each, organization_owner(member)):
+    for covering_id in person_of(state, patient).covering(patient):
+        if latest := EMERGENCY_LATEST.get(state, covering_id, organization_owner(member)):
             entry = EMERGENCY.get(state, latest.case)
             assert entry is not None, "an indexed emergency is missing from the state"
             yield latest.case, entry

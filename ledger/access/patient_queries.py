@@ -274,7 +274,7 @@ def care_plan_versions(
         return ()
     wanted = range(after + 1, min(current.version, after + limit) + 1)
     found = (care_plan(state, plan, version) for version in wanted)
-    return tuple(each for each in found if each is not None)
+    return tuple(target for target in found if target is not None)
 
 
 def erasure(state: StateReader, erasure: bytes) -> ErasureEntry | None:
@@ -287,7 +287,7 @@ def erasure_parts(
     """Returns up to `limit` (id, entry) pairs, after the id `after`, for the erasure parts that
     concern the id `patient` or were requested under it."""
     parts = {part for part, _ in ERASURE.page(state, patient, limit, after)}
-    parts |= {each.case for _, each in ERASURE_PART.scan(state, patient) if each.case > after}
+    parts |= {part.case for _, part in ERASURE_PART.scan(state, patient) if part.case > after}
     return [(part, entry) for part in sorted(parts)[:limit] if (entry := erasure(state, part))]
 
 
@@ -299,12 +299,15 @@ def is_erasure_complete(state: StateReader, request: bytes, patient: bytes) -> b
     def is_whole(entry: ErasureEntry) -> bool:
         return entry.category is None and not entry.records
 
-    parts = [erasure(state, each.case) for _, each in ERASURE_PART.scan(state, request)]
+    parts = [erasure(state, part.case) for _, part in ERASURE_PART.scan(state, request)]
     if all(part and not is_whole(part) and part.status == "erased" for part in parts):
         return True
     return all(
-        any(is_whole(entry) and entry.status == "erased" for _, entry in ERASURE.scan(state, each))
-        for each in person_of(decoded(state), patient).ids
+        any(
+            is_whole(entry) and entry.status == "erased"
+            for _, entry in ERASURE.scan(state, person_id)
+        )
+        for person_id in person_of(decoded(state), patient).ids
     )
 
 
@@ -319,10 +322,10 @@ def attestations(
     entry = ERASURE.get(view, erasure)
     ended_ms = None if entry is None else entry.ended_ms
     storing = members(state) if ended_ms is None else members_since(state, ended_ms)
-    owing = {each.id for each in storing if each.node is not None}
+    owing = {member.id for member in storing if member.node is not None}
     found = (
-        (each.id, ATTESTATION.get(view, erasure, organization_owner(each.id)))
-        for each in organizations(state)
+        (member.id, ATTESTATION.get(view, erasure, organization_owner(member.id)))
+        for member in organizations(state)
     )
     return tuple(
         (name, attestation)
@@ -359,12 +362,12 @@ def _moved_accesses(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes
     moved = dict(_moved_to(state, patient))
     for owner in sorted({owner_of(old) for old in moved}):
         for access, entry in ACCESS.scan(state, owner):
-            seen = [each for old, each in moved.items() if _covers(access, entry, old, each)]
+            seen = [move for old, move in moved.items() if _covers(access, entry, old, move)]
             if seen:
                 contents = dict.fromkeys(
-                    AccessedContent(each.now.category, each.now.author) for each in seen
+                    AccessedContent(move.now.category, move.now.author) for move in seen
                 )
-                records = tuple(sorted(each.record for each in seen))
+                records = tuple(sorted(move.record for move in seen))
                 yield access, replace(entry, contents=tuple(contents), records=records)
 
 

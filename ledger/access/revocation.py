@@ -13,5 +13,5 @@ def end_consent(request: Request, consent: bytes, entry: ConsentEntry) -> None:
     CONSENT.put(request.state, consent, entry=revoked)
     key = ACTIVE_CONSENTS.key(owner_of(consent), grantee_of(consent))
     listed = request.state.read(key, ACTIVE_CONSENTS)
-    kept = () if listed is None else tuple(each for each in listed.consents if each != consent)
+    kept = () if listed is None else tuple(other for other in listed.consents if other != consent)
     request.state.write(key, ACTIVE_CONSENTS, ConsentsEntry(kept) if kept else None)

@@ -104,9 +104,9 @@ def reviews_due(
     cursors = _cursors(view, EMERGENCY_REVIEW, _reviewers(view, member), after)
     found = (_emergency(view, cursor) for cursor in cursors)
     due = (
-        each
-        for each in found
-        if _reviews_case(view, member, each.entry.reviewer, each.entry.organization)
+        review
+        for review in found
+        if _reviews_case(view, member, review.entry.reviewer, review.entry.organization)
     )
     return tuple(islice(due, limit))
 
@@ -182,7 +182,7 @@ def identity_changes(
     view = decoded(state)
     cursors = _cursors(view, CHANGE_HISTORY, [owner], max(after, time_bytes(from_ms)))
     found = islice(_indexed(view, cursors, IDENTITY_CHANGE), limit)
-    return tuple(takewhile(lambda each: until_ms is None or each[0] < time_bytes(until_ms), found))
+    return tuple(takewhile(lambda row: until_ms is None or row[0] < time_bytes(until_ms), found))
 
 
 def identity_changes_open(
@@ -191,7 +191,7 @@ def identity_changes_open(
     """Returns up to `limit` identity changes of `member` and its predecessors that have not ended,
     as (cursor, id, entry) tuples, in the order they are due."""
     view = decoded(state)
-    hospitals = [organization_owner(each) for each in (member, *predecessors(view, member))]
+    hospitals = [organization_owner(hospital) for hospital in (member, *predecessors(view, member))]
     cursors = _cursors(view, CHANGE_OPEN, hospitals, after)
     return tuple(islice(_indexed(view, cursors, IDENTITY_CHANGE), limit))
 
@@ -249,14 +249,14 @@ def _homes(state: DecodedState, member: str) -> list[bytes]:
     homes = [member, *predecessors(state, member)]
     if _can_substitute(state, member):
         homes += predecessors(state, None)
-    return [organization_owner(each) for each in dict.fromkeys(homes)]
+    return [organization_owner(home) for home in dict.fromkeys(homes)]
 
 
 def _reviewers(state: DecodedState, member: str) -> list[bytes]:
     """Returns the ids that index the emergencies and disputes that `member` may review."""
     if not _can_substitute(state, member):
         return [organization_owner(member)]
-    reviewers = dict.fromkeys((member, *(each.organization for each in former_members(state))))
+    reviewers = dict.fromkeys((member, *(former.organization for former in former_members(state))))
     return [OUTSIDERS, *map(organization_owner, reviewers)]
 
 
@@ -275,7 +275,7 @@ def _cursors(
     """Yields the paging cursors (time + id) of all entries that the table `index` has for the ids
     in `owners`, oldest first, starting after the cursor `after`."""
     ranges = (index.scan(state, owner, after) for owner in owners)
-    yield from merge(*((cursor for cursor, _ in each) for each in ranges))
+    yield from merge(*((cursor for cursor, _ in rows) for rows in ranges))
 
 
 def _emergency(state: DecodedState, cursor: bytes) -> ListedEmergency:
@@ -319,14 +319,14 @@ def staff_accesses(
         number = int.from_bytes(key[len(prefix) :], "big")
         if len(found) == limit:
             return StaffAccesses(tuple(found), number)
-        each = STAFF_ACCESS.decode(raw)
-        if until_ms is not None and logged_ms(each.access) >= until_ms:
+        staff_access = STAFF_ACCESS.decode(raw)
+        if until_ms is not None and logged_ms(staff_access.access) >= until_ms:
             return StaffAccesses(tuple(found), None)
         start = number + 1
-        if actor in {b"", each.actor}:
-            entry = ACCESS.get(view, each.access)
+        if actor in {b"", staff_access.actor}:
+            entry = ACCESS.get(view, staff_access.access)
             assert entry is not None, "an indexed access is missing from the state"
-            found.append((each.access, entry))
+            found.append((staff_access.access, entry))
     return StaffAccesses(tuple(found), start if start < end else None)
 
 
@@ -381,9 +381,9 @@ def _first_from(state: DecodedState, owner: bytes, end: int, from_ms: int) -> in
     low, high = 0, end
     while from_ms and low < high:
         middle = (low + high) // 2
-        each = STAFF_ACCESS.get(state, owner, middle)
+        staff_access = STAFF_ACCESS.get(state, owner, middle)
         # A missing entry was dropped from the list, so it is older.
-        if each is None or logged_ms(each.access) < from_ms:
+        if staff_access is None or logged_ms(staff_access.access) < from_ms:
             low = middle + 1
         else:
             high = middle

@@ -27,18 +27,18 @@ from ledger.switch import record_switch
 
 def changed(present: Parameters, subject: ParametersChange) -> Parameters:
     """Returns the network parameters `present` with the changes that `subject` proposes."""
-    return replace(present, **{each.name: each.value for each in subject.values})
+    return replace(present, **{parameter.name: parameter.value for parameter in subject.values})
 
 
 def check_change(request: Request, subject: ParametersChange, field: str) -> None:
     """Rejects parameters that would be invalid in a genesis file. Each vote repeats this check,
     because another proposal may have changed related parameters in the meantime."""
     hidden = added_after(request.parameters.rules_version)
-    for index, each in enumerate(subject.values):
-        if each.name not in PARAMETER_RANGES or (Parameters, each.name) in hidden:
+    for index, parameter in enumerate(subject.values):
+        if parameter.name not in PARAMETER_RANGES or (Parameters, parameter.name) in hidden:
             raise Rejected("parameters.not_changeable", f"{field}.values[{index}].name")
-        if each.value == TESTNET_PARAMETERS.get(each.name):
-            raise Rejected("parameters.out_of_range", f"{field}.values.{each.name}")
+        if parameter.value == TESTNET_PARAMETERS.get(parameter.name):
+            raise Rejected("parameters.out_of_range", f"{field}.values.{parameter.name}")
     present = parameters_in(request.state)
     proposed = changed(present, subject)
     if proposed == present:

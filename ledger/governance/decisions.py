@@ -66,7 +66,7 @@ def record_decision(state: Overlay, subject: Subject, now_ms: int) -> None:
 def count_decisions(state: EntryReader, subject: Subject) -> int:
     """Returns how many proposals have passed on the same matter as `subject`, such as the same
     member. An open proposal is overtaken when this number increases."""
-    return sum(each.count for each in _related(state, subject))
+    return sum(decision.count for decision in _related(state, subject))
 
 
 def current_proposal(state: EntryReader, proposal: bytes) -> ProposalEntry | None:
@@ -82,7 +82,7 @@ def with_status(state: EntryReader, entry: ProposalEntry) -> ProposalEntry:
         return entry
     if count_decisions(state, entry.subject) == entry.prior_decisions:
         return entry
-    decided_ms = max(each.decided_ms for each in _related(state, entry.subject))
+    decided_ms = max(decision.decided_ms for decision in _related(state, entry.subject))
     return replace(entry, status="overtaken", decided_ms=decided_ms)
 
 
@@ -113,7 +113,7 @@ def _names(subject: Subject) -> list[str]:
     """Returns the names that identify what a proposal is about, to match it with other proposals:
     the parameters' names, the member's id, or `[""]` if it is about a rules version."""
     if isinstance(subject, ParametersChange):
-        return [each.name for each in subject.values]
+        return [parameter.name for parameter in subject.values]
     return [concerned(subject) or ""]
 
 

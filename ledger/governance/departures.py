@@ -124,7 +124,7 @@ def check_acceptance(request: Request, action: HandoverAccept) -> ProposalEntry:
 def missing_keys(count: int, held: Iterable[int], lost: Iterable[KeyRange]) -> list[KeyRange]:
     """Returns the numbers, from 1 to `count`, of a departing member's encryption keys that it
     neither hands over (`held`) nor declares `lost`."""
-    covered = [(each, each) for each in held] + [(each.first, each.last) for each in lost]
+    covered = [(number, number) for number in held] + [(span.first, span.last) for span in lost]
     missing, expected = [], 1
     for first, last in sorted([*covered, (count + 1, count + 1)]):
         if first > expected:
@@ -138,8 +138,8 @@ def _check_complete(
 ) -> None:
     member = subject.organization
     # A wallet can also have keys that were generated but never registered.
-    found = (ORGANIZATION_KEY.get(state, member, each) for each in hashes)
-    held = [each.number for each in found if each is not None]
+    found = (ORGANIZATION_KEY.get(state, member, key_hash) for key_hash in hashes)
+    held = [key.number for key in found if key is not None]
     if missing_keys(count_keys(state, organization_of(state, member)), held, subject.lost_keys):
         raise Rejected("handover.incomplete", field)
 

@@ -27,7 +27,9 @@ def recover(
     Raises `Rejected` if the validator set has changed too often.
     """
     record_switch(state)
-    remaining = ValidatorSet(tuple(each for each in validators if each.member in survivors))
+    remaining = ValidatorSet(
+        tuple(validator for validator in validators if validator.member in survivors)
+    )
     set_validators(state, remaining.validators)
     for member in validators.members:
         if member in remaining:

@@ -79,8 +79,11 @@ def set_prefixes(state: Overlay, subject: OrganizationPrefixes) -> None:
 def reserve_ids(state: Overlay, member: Member) -> None:
     """Reserves the organization and principal ids of a proposed member. Otherwise anyone, even a
     patient, could block its admission by enrolling one of them during the vote."""
-    for each in (organization_owner(member.id), *(each.id for each in member.principals)):
-        RESERVED_ID.put(state, each, entry=OwnerEntry(member.id))
+    for reserved_id in (
+        organization_owner(member.id),
+        *(principal.id for principal in member.principals),
+    ):
+        RESERVED_ID.put(state, reserved_id, entry=OwnerEntry(member.id))
 
 
 def add_member(state: Overlay, member: Member) -> None:
@@ -142,16 +145,18 @@ def restore(request: Request, subject: OrganizationRestore) -> None:
 
 
 def _add_principals(state: Overlay, member: Member, generation: int) -> None:
-    for each in member.principals:
-        keys = (ValidKey(each.signing_key, None),)
+    for listed in member.principals:
+        keys = (ValidKey(listed.signing_key, None),)
         principal = PrincipalEntry(
             member.id,
-            each.kind,
+            listed.kind,
             keys,
-            each.encryption_key,
+            listed.encryption_key,
             generation,
-            gateway=each.kind == "service",
+            gateway=listed.kind == "service",
         )
-        PRINCIPAL.put(state, each.id, entry=principal)
-        if each.kind in STAFF_KINDS:
-            STAFF.put(state, organization_owner(member.id), each.id, entry=StaffEntry(each.kind))
+        PRINCIPAL.put(state, listed.id, entry=principal)
+        if listed.kind in STAFF_KINDS:
+            STAFF.put(
+                state, organization_owner(member.id), listed.id, entry=StaffEntry(listed.kind)
+            )

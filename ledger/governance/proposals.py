@@ -157,7 +157,9 @@ def count_votes(state: Overlay, proposal: bytes, subject: Subject) -> Count:
     """Counts the votes on a proposal, excluding suspended members and the member it is about."""
     members = _members(state)
     cast = state.scan(VOTE.prefix_for(proposal), VOTE)
-    votes = {key[-OWNER_BYTES:]: it.side for key, it in cast if not decisions.is_void(state, it)}
+    votes = {
+        key[-OWNER_BYTES:]: vote.side for key, vote in cast if not decisions.is_void(state, vote)
+    }
     return count(members, _barred(state, subject, members), votes)
 
 
@@ -171,7 +173,7 @@ def _members(state: Overlay) -> list[bytes]:
     """Returns the owner ids of the current members, except those declared permanently gone."""
     absent = {*_ids(state, FORMER_MEMBER), *_ids(state, GONE)}
     known = _ids(state, OWNER)
-    return [each for each in known if each not in absent]
+    return [member for member in known if member not in absent]
 
 
 def _barred(state: Overlay, subject: Subject, members: list[bytes]) -> set[bytes]:

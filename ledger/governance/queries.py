@@ -19,7 +19,7 @@ def proposals(
 ) -> tuple[tuple[bytes, ProposalEntry], ...]:
     """Returns up to `limit` (id, proposal) pairs of any status with ids above `after`, sorted."""
     view, page = decoded(state), PROPOSAL.page(state, b"", limit, after)
-    return tuple((each, with_status(view, entry)) for each, entry in page)
+    return tuple((proposal, with_status(view, entry)) for proposal, entry in page)
 
 
 def votes_on(state: StateReader, proposal: bytes) -> tuple[VoteEntry, ...]:
@@ -27,7 +27,7 @@ def votes_on(state: StateReader, proposal: bytes) -> tuple[VoteEntry, ...]:
     view, votes = decoded(state), [vote for _, vote in VOTE.scan(state, proposal)]
     entry = current_proposal(view, proposal)
     is_open = entry is not None and entry.status == "open"
-    return tuple(each for each in votes if not (is_open and is_void(view, each)))
+    return tuple(vote for vote in votes if not (is_open and is_void(view, vote)))
 
 
 def awaiting_vote(state: StateReader, member: str, at_ms: int) -> list[tuple[bytes, ProposalEntry]]:
@@ -51,4 +51,6 @@ def count_on(state: StateReader, proposal: bytes, entry: ProposalEntry) -> Count
 def suspended_members(state: StateReader) -> tuple[str, ...]:
     """Returns the current members that are suspended, sorted by id."""
     view = decoded(state)
-    return tuple(each.id for each in members(state) if is_organization_suspended(view, each.id))
+    return tuple(
+        member.id for member in members(state) if is_organization_suspended(view, member.id)
+    )

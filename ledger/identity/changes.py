@@ -121,12 +121,12 @@ def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at
     persons.check_joinable(state, patient, into, at_ms)
     # Deciding for an unknown author leaves only permissions that no provisional key signed.
     categories = (ANY_CATEGORY, *sorted(named_categories(state, actor, into)))
-    targets = (Target(into, each, bytes(16), None, at_ms) for each in categories)
+    targets = (Target(into, category, bytes(16), None, at_ms) for category in categories)
     card = check_registered(state, into, "change")
     if (
         card.encryption_key is None
         or card.provisional
-        or not any(decide(state, actor, each, "TREAT", at_ms).permit for each in targets)
+        or not any(decide(state, actor, target, "TREAT", at_ms).permit for target in targets)
     ):
         raise Rejected("patient.join_not_permitted", "into")
 
@@ -166,7 +166,9 @@ def _new(
         raise Rejected("identity.not_proposer", "actor")
     if IDENTITY_CHANGE.get(state, change) is not None:
         raise Rejected("identity.exists", "change")
-    merged = (each for patient in named for each in person_of(state, patient).merged(patient))
+    merged = (
+        merged_id for patient in named for merged_id in person_of(state, patient).merged(patient)
+    )
     patients, now_ms = tuple(dict.fromkeys((*named, *merged))), request.block.timestamp_ms
     for owner in (*patients, organization_owner(member)):
         CHANGE_HISTORY.put(state, owner, now_ms, change, entry=CaseEntry(change))
@@ -289,7 +291,9 @@ def cancel(request: Request, action: IdentityCancel) -> None:
     entry = _entry(request, action.change, "proposed", "waiting", "objected")
     state, now_ms = request.state, request.block.timestamp_ms
     objecting = [
-        each for each in _holders(state, entry) if may_object(state, each, request.sender, now_ms)
+        holder
+        for holder in _holders(state, entry)
+        if may_object(state, holder, request.sender, now_ms)
     ]
     if objecting and entry.overruled_by is not None:
         raise Rejected("identity.overruled", "change")
@@ -369,9 +373,9 @@ def overrule(request: Request, action: IdentityOverrule) -> None:
         raise Rejected("identity.not_objected", "change")
     if not may_review(request, None, entry.organization):
         raise Rejected("identity.not_independent", "change")
-    for each in entry.patients:
-        if OBJECTION.get(request.state, each, entry.kind) == CaseEntry(action.change):
-            OBJECTION.put(request.state, each, entry.kind, entry=None)
+    for patient in entry.patients:
+        if OBJECTION.get(request.state, patient, entry.kind) == CaseEntry(action.change):
+            OBJECTION.put(request.state, patient, entry.kind, entry=None)
     entry = replace(entry, overruled_by=request.organization)
     if entry.status == "objected" and request.block.timestamp_ms < entry.due_ms:
         entry = replace(entry, status="proposed")
@@ -393,9 +397,9 @@ def _check_grounds(request: Request, entry: IdentityChangeEntry) -> None:
         _check_signer(request, entry, signer)
     if _has_set_keys(entry):
         return
-    for each in _holders(state, entry):
-        is_settled = each in entry.agreed or entry.overruled_by is not None
-        if not is_settled and OBJECTION.get(state, each, entry.kind) is not None:
+    for holder in _holders(state, entry):
+        is_settled = holder in entry.agreed or entry.overruled_by is not None
+        if not is_settled and OBJECTION.get(state, holder, entry.kind) is not None:
             raise Rejected("identity.objected", "change")
     _check_patients(state, entry, request.block.timestamp_ms)
 
@@ -419,7 +423,11 @@ def _check_patients(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) 
             first = entry.kind == "first_keys"
             recoveries.check_keys(state, entry.patients[0], at_ms, first=first)
     # An id that was merged in since then has had no notice of this change.
-    merged = {one for each in entry.patients for one in person_of(state, each).merged(each)}
+    merged = {
+        merged_id
+        for patient in entry.patients
+        for merged_id in person_of(state, patient).merged(patient)
+    }
     if not entry.undoes_join and not merged <= set(entry.patients):
         raise Rejected("identity.void", "change")
 
@@ -438,13 +446,17 @@ def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) 
     # Denying the hospital denies all its officers. Its staff can still propose to a regulator.
     needs_regulator = signer is entry.approver and staff.organization == entry.organization
     hospital = organization_owner(entry.organization)
-    covering = (one for it in entry.patients[:2] for one in person_of(state, it).covering(it))
+    covering = (
+        covering_id
+        for named in entry.patients[:2]
+        for covering_id in person_of(state, named).covering(named)
+    )
     for patient in dict.fromkeys(covering):
         if denials(state, patient, signer.principal, now_ms):
             raise Rejected("identity.denied", "change")
         if needs_regulator and any(
-            not each.purposes or "TREAT" in each.purposes
-            for each in denials(state, patient, hospital, now_ms)
+            not denial.purposes or "TREAT" in denial.purposes
+            for denial in denials(state, patient, hospital, now_ms)
         ):
             raise Rejected("identity.needs_regulator", "change")
 
@@ -476,7 +488,7 @@ def _holders(state: EntryReader, entry: IdentityChangeEntry) -> list[bytes]:
     ids = () if entry.kind == "first_keys" or entry.undoes_join else entry.patients
     if entry.kind == "join":
         ids = (ids[1], *person_of(state, ids[0]).merged(ids[0]))
-    return [each for each in ids if persons.has_keys(state, each)]
+    return [patient for patient in ids if persons.has_keys(state, patient)]
 
 
 def _with_agreement(request: Request, entry: IdentityChangeEntry) -> IdentityChangeEntry:

@@ -42,7 +42,7 @@ def record_holder(request: Request, proxy: bytes, patient: bytes) -> None:
     """Records that `proxy` has category keys of `patient`, so that those keys are rotated if the
     proxy's encryption key changes."""
     held = HELD_KEYS.get(request.state, proxy)
-    others = [] if held is None else [each for each in held.patients if each != patient]
+    others = [] if held is None else [other for other in held.patients if other != patient]
     if len(others) == HELD_PATIENTS_MAX:
         # The list must be bounded to bound a key change's weight. Ending epochs frees a slot.
         end_epochs_of_id(request, others.pop(0), ())

@@ -50,7 +50,7 @@ def lease(request: Request, action: KeyLease) -> None:
     # These users have no lasting encryption key, so their organization decrypts for them.
     encryption_key = organization_of(request.state, member).encryption_key
     roles = action.other_roles
-    if any(each.blocked for each in leased_staff(request, roles).values()):
+    if any(staff.blocked for staff in leased_staff(request, roles).values()):
         raise Rejected("principal.blocked", "other_roles")
     before = PRINCIPAL.get(request.state, action.principal)
     if before is None:
@@ -62,7 +62,7 @@ def lease(request: Request, action: KeyLease) -> None:
     if before.blocked:
         raise Rejected("principal.blocked", "principal")
     kept = set(valid_keys(request.state, before, now_ms)) - {leased.public_key}
-    others = [each for each in before.signing_keys if each.public_key in kept]
+    others = [key for key in before.signing_keys if key.public_key in kept]
     keys = (*others, leased)[-SIGNING_KEYS_MAX:]
     entry = replace(
         before,

@@ -61,13 +61,15 @@ class Person(Value, frozen=True):
     def merged(self, patient: bytes) -> tuple[bytes, ...]:
         """Returns `patient` and the ids merged with it. The one in use comes first."""
         found = [self.survivor(patient)]
-        for each in found:
-            found += [link.other for link in self.links(each, "replaces")]
+        for merged_id in found:
+            found += [link.other for link in self.links(merged_id, "replaces")]
         return (found[0], *sorted(found[1:]))
 
     def join(self, patient: bytes) -> PatientLink | None:
         """Returns the link from `patient`, or an id merged with it, to a card (`other`)."""
-        found = (link for each in self.merged(patient) for link in self.links(each, "joined"))
+        found = (
+            link for merged_id in self.merged(patient) for link in self.links(merged_id, "joined")
+        )
         return max(found, key=lambda link: link.linked_ms, default=None)
 
     def has_lapsed(self, join: PatientLink) -> bool:
@@ -98,17 +100,29 @@ class Person(Value, frozen=True):
         itself first. For a decision about records, pass the owner id of their `author`."""
         if len(self.ids) == 1:
             return self.ids
-        found = (it.governor for it in self.authorities(patient) if it.start_ms(author) <= at_ms)
+        found = (
+            authority.governor
+            for authority in self.authorities(patient)
+            if authority.start_ms(author) <= at_ms
+        )
         return tuple(dict.fromkeys(found))
 
     def governed(self, governor: bytes, at_ms: int) -> tuple[bytes, ...]:
         """Returns the ids that `governor` governs at `at_ms`, itself first."""
-        return tuple(it for it in self.covered(governor) if governor in self.governors(it, at_ms))
+        return tuple(
+            patient
+            for patient in self.covered(governor)
+            if governor in self.governors(patient, at_ms)
+        )
 
     def authority(self, governor: bytes, patient: bytes) -> Authority | None:
         """Returns the present or future right of `governor` (any id) over `patient`."""
-        found = (each for each in self.authorities(patient) if each.governor == governor)
-        return min(found, key=lambda each: (each.from_ms, each.settled_ms), default=None)
+        found = (
+            authority for authority in self.authorities(patient) if authority.governor == governor
+        )
+        return min(
+            found, key=lambda authority: (authority.from_ms, authority.settled_ms), default=None
+        )
 
     def authorities(self, patient: bytes) -> Iterator[Authority]:
         """Yields every present or future right over `patient`, starting with its own."""
@@ -117,8 +131,8 @@ class Person(Value, frozen=True):
             entry, last = self._principals[patient], path[-1]
             if self._principals[last.other].provisional:
                 continue
-            from_ms = max(each.from_ms for each in path)
-            settled_ms = max(each.settled_ms for each in path)
+            from_ms = max(step.from_ms for step in path)
+            settled_ms = max(step.settled_ms for step in path)
             # No one could object for an id without final keys, so it waits as for first keys.
             waits = entry.provisional or entry.encryption_key is None
             yield Authority(
@@ -129,7 +143,7 @@ class Person(Value, frozen=True):
                 settled_ms,
                 organization_owner(entry.organization),
                 last.change if last.kind == "joined" else None,
-                max(each.linked_ms for each in path),
+                max(step.linked_ms for step in path),
             )
 
     def _paths(
@@ -146,7 +160,7 @@ class Person(Value, frozen=True):
 
     def links(self, patient: bytes, *kinds: LinkKind) -> list[PatientLink]:
         """Returns the direct links of `patient` that are of one of `kinds`."""
-        return [each for each in self._entries[patient].links if each.kind in kinds]
+        return [link for link in self._entries[patient].links if link.kind in kinds]
 
 
 def person_of(state: EntryReader, patient: bytes) -> Person:
@@ -156,12 +170,14 @@ def person_of(state: EntryReader, patient: bytes) -> Person:
     if first is None:
         return Person((patient,), {patient: _UNLINKED}, {})
     entries, found = {patient: first}, [patient]
-    for each in found:
-        for link in entries[each].links:
+    for person_id in found:
+        for link in entries[person_id].links:
             if link.kind != "separated" and link.other not in entries:
                 entries[link.other] = _entry(state, link.other)
                 found.append(link.other)
-    principals = {each: entry for each in found if (entry := PRINCIPAL.get(state, each))}
+    principals = {
+        person_id: entry for person_id in found if (entry := PRINCIPAL.get(state, person_id))
+    }
     person = Person(tuple(found), entries, principals)
     join = person.join(patient)
     cards = person.merged(patient if join is None else join.other)
@@ -171,7 +187,7 @@ def person_of(state: EntryReader, patient: bytes) -> Person:
 def replaced_ids(state: StateReader) -> Iterator[bytes]:
     """Yields the ids that merges have retired. It reads all links, so no rule may call it."""
     for patient, entry in PATIENT_LINKS.scan(state):
-        if any(each.kind == "replaced-by" for each in entry.links):
+        if any(link.kind == "replaced-by" for link in entry.links):
             yield patient
 
 
@@ -203,18 +219,20 @@ def _entry(state: EntryReader, patient: bytes) -> PatientLinksEntry:
 
 def _replace_link(request: Request, patient: bytes, other: bytes, *added: PatientLink) -> None:
     entry = _entry(request.state, patient)
-    links = [*(each for each in entry.links if each.other != other), *added]
+    links = [*(link for link in entry.links if link.other != other), *added]
     if len(links) > LINKS_MAX:
         raise Rejected("patient.too_many_links", "change")
-    entry = replace(entry, links=tuple(sorted(links, key=lambda each: each.other)))
+    entry = replace(entry, links=tuple(sorted(links, key=lambda link: link.other)))
     PATIENT_LINKS.put(request.state, patient, entry=None if entry == _UNLINKED else entry)
 
 
 def category_pairs(state: EntryReader, patient: bytes, other: bytes) -> dict[bytes, bytes]:
     """Maps the built-in and general categories of `patient` to those of the id `other`."""
-    pairs = dict(zip(*(derived_categories(it).values() for it in (patient, other)), strict=True))
-    entries = (PRINCIPAL.get(state, it) for it in (patient, other))
-    own, theirs = (it.general if it else None for it in entries)
+    pairs = dict(
+        zip(*(derived_categories(owner).values() for owner in (patient, other)), strict=True)
+    )
+    entries = (PRINCIPAL.get(state, owner) for owner in (patient, other))
+    own, theirs = (entry.general if entry else None for entry in entries)
     # A hospital chooses the general category's id, and must not pass off a built-in one as it.
     if own and theirs and {own, theirs}.isdisjoint((*pairs, *pairs.values())):
         pairs[own] = theirs
@@ -228,7 +246,7 @@ def counterparts(
     if patient == other or not categories:
         return categories
     pairs = category_pairs(state, patient, other)
-    return tuple(pairs.get(each, each) for each in categories)
+    return tuple(pairs.get(category, category) for category in categories)
 
 
 def counterpart(state: EntryReader, category: bytes, patient: bytes, other: bytes) -> bytes:

@@ -22,44 +22,50 @@ def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> N
     """Raises `Rejected` unless the merge that `entry` proposes is allowed. The first id in
     `entry.patients` is the duplicate, and the second is the id to keep."""
     patient, into = entry.patients[:2]
-    one, other = person_of(state, patient), person_of(state, into)
-    for person, each, field in ((one, patient, "change"), (other, into, "into")):
-        if person.survivor(each) != each:
+    source, other = person_of(state, patient), person_of(state, into)
+    for person, named_id, field in ((source, patient, "change"), (other, into, "into")):
+        if person.survivor(named_id) != named_id:
             raise Rejected("patient.merged_already", field)
     check_not_erased(state, into, "into")
     if has_keys(state, patient) and not has_keys(state, into):
         raise Rejected("patient.merge_loses_keys", "into")
     if has_keys(state, into) and has_unconfirmed_merge(state, patient, at_ms):
         raise Rejected("identity.unconfirmed", "change")
-    _check_not_separated(one, patient, other, into)
-    joins = one.join(patient), other.join(into)
+    _check_not_separated(source, patient, other, into)
+    joins = source.join(patient), other.join(into)
     if (
         joins[0]
         and joins[1]
         and (
-            joins[0].other != joins[1].other or one.has_lapsed(joins[0]) != one.has_lapsed(joins[1])
+            joins[0].other != joins[1].other
+            or source.has_lapsed(joins[0]) != source.has_lapsed(joins[1])
         )
     ):
         raise Rejected("patient.joined", "into")
     # The card would come to govern the other id, whose own keys have not signed the join.
-    gained = () if all(joins) or not any(joins) else other.ids if joins[0] else one.ids
-    if any(has_keys(state, each) for each in gained):
+    gained = () if all(joins) or not any(joins) else other.ids if joins[0] else source.ids
+    if any(has_keys(state, gained_id) for gained_id in gained):
         raise Rejected("patient.joined", "change" if joins[0] else "into")
-    _check_size(one, other, gained)
+    _check_size(source, other, gained)
 
 
-def _check_not_separated(one: Person, patient: bytes, other: Person, into: bytes) -> None:
+def _check_not_separated(person: Person, patient: bytes, other: Person, into: bytes) -> None:
     # Linking the two directly corrects a wrong separation. An indirect link would hide that.
-    for each in one.ids:
-        for link in one.links(each, "separated"):
-            if link.other in other.ids and (each, link.other) != (patient, into):
+    for person_id in person.ids:
+        for link in person.links(person_id, "separated"):
+            if link.other in other.ids and (person_id, link.other) != (patient, into):
                 raise Rejected("patient.separated_already", "into")
 
 
-def _check_size(one: Person, other: Person, gained: tuple[bytes, ...]) -> None:
+def _check_size(source: Person, other: Person, gained: tuple[bytes, ...]) -> None:
     """Rejects a link that gives a person too many ids. It would put `gained` under a card."""
-    joined = {each for person in (one, other) for each in person.ids if person.join(each)}
-    if len({*one.ids, *other.ids}) > PERSON_IDS_MAX or len({*joined, *gained}) > JOINED_IDS_MAX:
+    joined = {
+        person_id
+        for person in (source, other)
+        for person_id in person.ids
+        if person.join(person_id)
+    }
+    if len({*source.ids, *other.ids}) > PERSON_IDS_MAX or len({*joined, *gained}) > JOINED_IDS_MAX:
         raise Rejected("patient.too_many_links", "change")
 
 
@@ -87,27 +93,29 @@ def has_unconfirmed_merge(state: EntryReader, patient: bytes, at_ms: int) -> boo
     """Returns True if an admission feed merged another id with `patient` and that merge is not
     final: it still needs a privacy officer's confirmation, or is in its waiting period."""
     person = person_of(state, patient)
-    links = (link for each in person.merged(patient) for link in person.links(each, "replaces"))
+    links = (
+        link for merged_id in person.merged(patient) for link in person.links(merged_id, "replaces")
+    )
     return any(at_ms < link.from_ms for link in links)
 
 
 def check_joinable(state: EntryReader, patient: bytes, into: bytes, at_ms: int) -> None:
     """Raises `Rejected` if the links of `patient` or of the card `into` rule out their join."""
-    one, card = person_of(state, patient), person_of(state, into)
-    join = one.join(patient)
-    is_repeated = join is not None and join.other == into and one.has_lapsed(join)
-    if one.survivor(patient) != patient:
+    person, card = person_of(state, patient), person_of(state, into)
+    join = person.join(patient)
+    is_repeated = join is not None and join.other == into and person.has_lapsed(join)
+    if person.survivor(patient) != patient:
         raise Rejected("patient.merged_already", "change")
     if not is_repeated and card.survivor(into) != into:
         raise Rejected("patient.merged_already", "into")
-    if not is_repeated and len(one.ids) > len(one.merged(patient)):
+    if not is_repeated and len(person.ids) > len(person.merged(patient)):
         raise Rejected("patient.joined", "change")
     if card.join(into) is not None:
         raise Rejected("patient.joined", "into")
     if has_unconfirmed_merge(state, patient, at_ms):
         raise Rejected("identity.unconfirmed", "change")
-    _check_not_separated(one, patient, card, into)
-    _check_size(one, card, one.merged(patient))
+    _check_not_separated(person, patient, card, into)
+    _check_size(person, card, person.merged(patient))
 
 
 def join(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
@@ -120,9 +128,9 @@ def undo_join(request: Request, patient: bytes) -> None:
     """Removes the links to a card from `patient` and the ids merged with it, and retires their
     keys. It stores no link, so no limit can prevent it."""
     person = person_of(request.state, patient)
-    for each in person.merged(patient):
-        for link in person.links(each, "joined"):
-            remove_link(request, each, link.other)
+    for merged_id in person.merged(patient):
+        for link in person.links(merged_id, "joined"):
+            remove_link(request, merged_id, link.other)
     end_epochs(request, patient, ())
 
 
@@ -136,7 +144,9 @@ def is_joined_to(state: EntryReader, patient: bytes, card: bytes) -> bool:
 def is_undo_proposed(state: EntryScanner, patient: bytes, at_ms: int) -> bool:
     """Returns True if a proposal to undo the join of `patient` is open at `at_ms`."""
     prefixes = map(UNDOING.prefix_for, person_of(state, patient).merged(patient))
-    return any(any(state.scan(each, UNDOING, each + time_bytes(at_ms + 1))) for each in prefixes)
+    return any(
+        any(state.scan(prefix, UNDOING, prefix + time_bytes(at_ms + 1))) for prefix in prefixes
+    )
 
 
 def check_separation(state: EntryReader, entry: IdentityChangeEntry) -> None:
@@ -163,18 +173,20 @@ def separate(request: Request, change: bytes, entry: IdentityChangeEntry) -> lis
     of the merge that this undoes, if there is one."""
     patient, other = entry.patients[:2]
     person, undone = person_of(request.state, patient), []
-    for each in (patient, other):
-        end_epochs(request, each, ())
-        for link in person.links(each, "replaced-by") if other in person.ids else ():
-            remove_link(request, each, link.other)
+    for unlinked_id in (patient, other):
+        end_epochs(request, unlinked_id, ())
+        for link in person.links(unlinked_id, "replaced-by") if other in person.ids else ():
+            remove_link(request, unlinked_id, link.other)
             undone.append(link.change)
     add_link(request, patient, _new_link(request, change, entry, "separated"))
     return undone
 
 
-def are_separated(state: EntryReader, one: bytes, other: bytes) -> bool:
+def are_separated(state: EntryReader, patient: bytes, other: bytes) -> bool:
     """Returns True if a hospital has recorded that these are different people."""
-    return any(each.other == other for each in person_of(state, one).links(one, "separated"))
+    return any(
+        link.other == other for link in person_of(state, patient).links(patient, "separated")
+    )
 
 
 def _new_link(

@@ -121,9 +121,13 @@ def block(request: Request, action: PrincipalBlock) -> None:
 
 def leased_staff(request: Request, ids: tuple[bytes, ...]) -> dict[bytes, PrincipalEntry]:
     """Returns the entries of those `ids` that have leased keys in the sender's organization."""
-    found = ((each, PRINCIPAL.get(request.state, each)) for each in ids)
+    found = ((principal, PRINCIPAL.get(request.state, principal)) for principal in ids)
     member = request.principal.organization
-    return {each: it for each, it in found if it and it.leased and it.organization == member}
+    return {
+        principal: entry
+        for principal, entry in found
+        if entry and entry.leased and entry.organization == member
+    }
 
 
 def _without_leases(entry: PrincipalEntry) -> PrincipalEntry:

@@ -83,7 +83,10 @@ def check_provisional_limit(request: Request, patient: bytes, field: str) -> Non
     if check_registered(state, patient, field).provisional:
         listed = state.scan(ACTIVE_CONSENTS.prefix_for(patient), ACTIVE_CONSENTS)
         proxies = state.scan(APPOINTMENT.prefix_for(patient), APPOINTMENT)
-        if sum(len(it.consents) for _, it in listed) + len([*proxies]) >= PROVISIONAL_GRANTS_MAX:
+        if (
+            sum(len(active.consents) for _, active in listed) + len([*proxies])
+            >= PROVISIONAL_GRANTS_MAX
+        ):
             raise Rejected("identity.too_many_grants", field)
 
 
@@ -245,10 +248,12 @@ def require_governor(
     if request.sender in governors:
         return require_patient(request, request.sender, permission, categories, field)
     errors = []
-    for each in [it for it in governors if APPOINTMENT.get(state, it, request.sender)] or [patient]:
-        translated = categories and counterparts(state, categories, patient, each)
+    for governor in [
+        governor for governor in governors if APPOINTMENT.get(state, governor, request.sender)
+    ] or [patient]:
+        translated = categories and counterparts(state, categories, patient, governor)
         try:
-            return require_patient(request, each, permission, translated, field)
+            return require_patient(request, governor, permission, translated, field)
         except Rejected as error:
             errors.append(error)
     raise errors[0]
@@ -259,12 +264,12 @@ def appointments_over(
 ) -> Iterator[tuple[bytes, AppointmentEntry]]:
     """Yields (governor, appointment) for each active appointment of `proxy` by an id that governs
     `patient`, or the records of `author` about them. Categories are translated to `patient`."""
-    for each in person_of(state, patient).governors(patient, at_ms, author):
-        entry = APPOINTMENT.get(state, each, proxy)
+    for governor in person_of(state, patient).governors(patient, at_ms, author):
+        entry = APPOINTMENT.get(state, governor, proxy)
         if entry is not None and is_active(entry, at_ms):
             yield (
-                each,
-                replace(entry, categories=counterparts(state, entry.categories, each, patient)),
+                governor,
+                replace(entry, categories=counterparts(state, entry.categories, governor, patient)),
             )
 
 
@@ -280,7 +285,7 @@ def covers(entry: AppointmentEntry, permission: Permission, categories: Categori
         return False
     if categories is None or not entry.categories:
         return True
-    return bool(categories) and all(each in entry.categories for each in categories)
+    return bool(categories) and all(category in entry.categories for category in categories)
 
 
 def withholds(entry: AppointmentEntry, patient: bytes, category: bytes | None) -> bool:

@@ -24,7 +24,7 @@ def check_keys(state: EntryReader, patient: bytes, at_ms: int, *, first: bool) -
     if not first:
         if not persons.has_keys(state, patient):
             raise Rejected("patient.has_no_keys", "change")
-    elif any(persons.has_keys(state, each) for each in person.merged(patient)):
+    elif any(persons.has_keys(state, merged_id) for merged_id in person.merged(patient)):
         raise Rejected("patient.has_keys", "change")
     elif person.join(patient) is not None:
         raise Rejected("patient.joined", "change")

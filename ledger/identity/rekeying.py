@@ -103,7 +103,9 @@ def end_all_epochs(request: Request, member: str, overlap_ms: int) -> None:
     records. They are retired again after `overlap_ms`, because until then, pending transactions can
     still add category keys that are sealed to the old key."""
     now_ms = request.block.timestamp_ms
-    others = (each for each in rekeyings(request.state).members if each.organization != member)
+    others = (
+        rekeying for rekeying in rekeyings(request.state).members if rekeying.organization != member
+    )
     # This supersedes an earlier change of custodians.
     made = Rekeying(member, now_ms, now_ms + overlap_ms, 0)
     REKEYINGS.put(request.state, entry=RekeyingsEntry((*others, made)))
@@ -111,7 +113,7 @@ def end_all_epochs(request: Request, member: str, overlap_ms: int) -> None:
 
 def end_epochs_of(request: Request, members: Sequence[str]) -> None:
     """Retires the category keys under which `members` write, and no other author's."""
-    known = {each.organization: each for each in rekeyings(request.state).members}
+    known = {rekeying.organization: rekeying for rekeying in rekeyings(request.state).members}
     for member in members:
         earlier = known.get(member, Rekeying(member, 0, 0, 0))
         known[member] = replace(earlier, custodians_ms=request.block.timestamp_ms)

@@ -115,9 +115,9 @@ def _basis_still_permits(
     if access.records:
         found = [target_of(request.state, record) for record in access.records]
         targets = [
-            each
-            for each in found
-            if each is not None and (each.category, each.author) == (action.category, author)
+            target
+            for target in found
+            if target is not None and (target.category, target.author) == (action.category, author)
         ]
     return any(
         basis_permits(

@@ -88,11 +88,11 @@ def _check_members(request: Request, members: Sequence[str]) -> None:
         raise Rejected("custodians.same_holder", "members")
 
 
-def _discloses_more(one: CustodiansEntry, other: CustodiansEntry | None) -> bool:
-    """Returns True if `one` gives any member a share of a key that `other` does not."""
-    if other is None or set(one.members) != set(other.members):
-        return bool(one.members)
-    return bool(one.members) and (one.coverage, other.coverage) == ("unrestricted", "summaries")
+def _discloses_more(split: CustodiansEntry, other: CustodiansEntry | None) -> bool:
+    """Returns True if `split` gives any member a share of a key that `other` does not."""
+    if other is None or set(split.members) != set(other.members):
+        return bool(split.members)
+    return bool(split.members) and (split.coverage, other.coverage) == ("unrestricted", "summaries")
 
 
 def _install(request: Request, named: CustodiansEntry) -> None:
@@ -156,12 +156,12 @@ def grant_share(request: Request, action: ShareGrant) -> None:
         raise Rejected(rejection.code, f"grant.{rejection.field}") from None
     kept = granted_shares(state, state_key, reader, split)
     # A patient's own grant shows that the author has dealt with a change of the patient's keys.
-    if reader == patient or any(each.custodian == request.member for each in kept):
+    if reader == patient or any(share.custodian == request.member for share in kept):
         raise Rejected("key.granted_already", "grant.access")
     if (earlier := state.read(state_key, KEY_GRANT)) is not None:
-        for each in earlier.shares:
-            if each not in kept:
-                _erase(request, patient, grant.category, each.sealed)
+        for earlier_share in earlier.shares:
+            if earlier_share not in kept:
+                _erase(request, patient, grant.category, earlier_share.sealed)
         keep_note(request, patient, earlier.sealed)
     shares = (*kept, GrantedShare(request.member, grant.sealed, share.commitment))
     entry = KeyGrantEntry(None, grant.access, None, request.block.timestamp_ms, shares)
@@ -176,8 +176,8 @@ def granted_shares(
     entry = state.read(state_key, KEY_GRANT)
     if entry is None or entry.granted_ms <= key_changes.changed_ms(state, reader):
         return []
-    current = [(each.custodian, each.commitment) for each in split.shares]
-    return [each for each in entry.shares if (each.custodian, each.commitment) in current]
+    current = [(share.custodian, share.commitment) for share in split.shares]
+    return [share for share in entry.shares if (share.custodian, share.commitment) in current]
 
 
 def check_heir(state: EntryReader, heir: Heir, field: str) -> HeirsEntry:
@@ -205,7 +205,7 @@ def record_heir(request: Request, member: str, successor: str) -> None:
 
 def have_one_holder(state: EntryReader, custodians: Sequence[str]) -> bool:
     """Returns True if approved handovers let one member have the keys of both `custodians`."""
-    return bool(custodians) and any(set(custodians) <= it for it in _held_keys(_heirs(state)))
+    return bool(custodians) and any(set(custodians) <= held for held in _held_keys(_heirs(state)))
 
 
 def joined_pairs(heirs: Sequence[Heir], member: str) -> set[tuple[str, str]]:
@@ -218,7 +218,7 @@ def joined_pairs(heirs: Sequence[Heir], member: str) -> set[tuple[str, str]]:
 def delaying_pairs(state: EntryReader, member: str) -> list[tuple[str, str]]:
     """Returns the custodians whose shares must be erased before a handover from or to `member`."""
     pairs = sorted(joined_pairs(_heirs(state), member))
-    return [each for each in pairs if CUSTODIAN_PAIR.get(state, *each) is not None]
+    return [pair for pair in pairs if CUSTODIAN_PAIR.get(state, *pair) is not None]
 
 
 def _heirs(state: EntryReader) -> tuple[Heir, ...]:
@@ -228,9 +228,9 @@ def _heirs(state: EntryReader) -> tuple[Heir, ...]:
 
 def _held_keys(heirs: Sequence[Heir]) -> list[set[str]]:
     """Returns, for each successor, the members whose private keys it may have, including itself."""
-    holdings = {each.successor: {each.successor} for each in heirs}
+    holdings = {heir.successor: {heir.successor} for heir in heirs}
     for held in holdings.values():
-        while more := {each.member for each in heirs if each.successor in held} - held:
+        while more := {heir.member for heir in heirs if heir.successor in held} - held:
             held.update(more)
     return list(holdings.values())
 

@@ -57,15 +57,18 @@ def request_erasure(request: Request, action: ErasureRequest) -> None:
     """Records the parts of an erasure request, unless legal holds cover all of the data."""
     state, owner = request.state, owner_of(action.erasure)
     person = person_of(state, owner)
-    governed = [each for each in person.ids if person.authority(owner, each)]
-    if any(owner_of(it) not in governed or not RECORD.get(state, it) for it in action.records):
+    governed = [person_id for person_id in person.ids if person.authority(owner, person_id)]
+    if any(
+        owner_of(record) not in governed or not RECORD.get(state, record)
+        for record in action.records
+    ):
         raise Rejected("record.unknown", "records")
     by_staff, mandate = request.principal.kind not in PROXY_KINDS, None
     if by_staff:
         _check_staff(request, action)
     else:
         mandate = _check_patient(request, action)
-    if any(is_record_erased(state, each) for each in action.records):
+    if any(is_record_erased(state, record) for record in action.records):
         raise Rejected("scope.erased", "records")
     whole = ErasureEntry(
         action.erasure,
@@ -104,7 +107,9 @@ def _check_staff(request: Request, action: ErasureRequest) -> None:
 
 def _person_has_keys(state: EntryReader, owner: bytes) -> bool:
     is_patient = OWNER.get(state, owner) is None
-    return is_patient and any(has_keys(state, each) for each in person_of(state, owner).ids)
+    return is_patient and any(
+        has_keys(state, person_id) for person_id in person_of(state, owner).ids
+    )
 
 
 def _check_patient(request: Request, action: ErasureRequest) -> Mandate | None:
@@ -112,8 +117,8 @@ def _check_patient(request: Request, action: ErasureRequest) -> Mandate | None:
     state, patient = request.state, owner_of(action.erasure)
     affected = [
         tuple(
-            counterpart(state, it, owner_of(record), patient)
-            for it in _categories_of(state, record)
+            counterpart(state, category, owner_of(record), patient)
+            for category in _categories_of(state, record)
         )
         for record in action.records
     ]
@@ -121,8 +126,8 @@ def _check_patient(request: Request, action: ErasureRequest) -> Mandate | None:
     for categories in affected or [() if action.category is None else (action.category,)]:
         mandate = require_patient(request, patient, "erasure", categories, "erasure")
     # A category can contain any author's records, so provisional keys erase only named records.
-    targets = [target_of(state, each) for each in action.records]
-    is_covered = targets and all(each and keys_cover(state, each) for each in targets)
+    targets = [target_of(state, record) for record in action.records]
+    is_covered = targets and all(target and keys_cover(state, target) for target in targets)
     if check_registered(state, patient, "erasure").provisional and not is_covered:
         raise Rejected("identity.provisional", "erasure")
     return mandate
@@ -135,12 +140,15 @@ def _parts(
     owner = owner_of(whole.request)
     categories: dict[bytes, bytes | None] = dict.fromkeys(patients)
     if (named := whole.category) is not None:
-        source = next((it for it in patients if named in derived_categories(it).values()), owner)
-        translated = ((each, counterpart(state, named, source, each)) for each in patients)
-        used = [each for each in translated if legal_holds.written_under(state, *each) != []]
+        source = next(
+            (patient for patient in patients if named in derived_categories(patient).values()),
+            owner,
+        )
+        translated = ((patient, counterpart(state, named, source, patient)) for patient in patients)
+        used = [pair for pair in translated if legal_holds.written_under(state, *pair) != []]
         categories = dict(used or [(owner, named)])
     for patient, category in categories.items():
-        records = tuple(each for each in whole.records if owner_of(each) == patient)
+        records = tuple(record for record in whole.records if owner_of(record) == patient)
         if (records or not whole.records) and not scope_of(state, patient).erased:
             part = whole.request if patient == owner else part_id(patient, whole.request)
             yield part, replace(whole, category=category, records=records)
@@ -243,7 +251,7 @@ def _has_lapsed(state: EntryReader, patient: bytes, entry: ErasureEntry, at_ms: 
         return True
     if entry.mandate and entry.category:
         return not _may_erase(state, entry.mandate, patient, entry.category)
-    return not all(is_within_mandate(state, entry.mandate, each) for each in entry.records)
+    return not all(is_within_mandate(state, entry.mandate, record) for record in entry.records)
 
 
 def is_within_mandate(state: EntryReader, mandate: Mandate | None, record: bytes) -> bool:
@@ -278,15 +286,15 @@ def _is_settled(
 def _is_wholly_held(state: EntryReader, patient: bytes, entry: ErasureEntry) -> bool:
     holds = legal_holds.holds_on(state, patient)
     if entry.records:
-        return all(is_record_held(state, holds, each) for each in entry.records)
-    return any(each.author is None and each.category in {None, entry.category} for each in holds)
+        return all(is_record_held(state, holds, record) for record in entry.records)
+    return any(hold.author is None and hold.category in {None, entry.category} for hold in holds)
 
 
 def is_partly_held(state: EntryScanner, patient: bytes, entry: ErasureEntry) -> bool:
     """Returns True if a legal hold may cover any of the data of a part."""
     holds = legal_holds.holds_on(state, patient)
     if entry.records:
-        return any(is_record_held(state, holds, each) for each in entry.records)
+        return any(is_record_held(state, holds, record) for record in entry.records)
     return legal_holds.overlaps(state, holds, patient, entry.category)
 
 
@@ -304,5 +312,7 @@ def _categories_of(state: EntryReader, record: bytes) -> Categories:
     if current.version > VERSIONS_CHECKED_MAX:
         return ()
     # The erasure covers every version, and an amendment can move a record to another category.
-    earlier = (RECORD_VERSION.get(state, record, each) for each in range(1, current.version))
-    return tuple(it.content.category for it in (current, *earlier) if it and it.content)
+    earlier = (RECORD_VERSION.get(state, record, number) for number in range(1, current.version))
+    return tuple(
+        version.content.category for version in (current, *earlier) if version and version.content
+    )

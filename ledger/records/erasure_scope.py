@@ -88,7 +88,7 @@ def _ranges(erasure: bytes, entry: ErasureEntry) -> tuple[_Range, ...]:
     # Unfinished erasures store an index into these tuples (`Walk.place`), so only append to them.
     if entry.records:
         tables = (RECORD, RECORD_VERSION)
-        return tuple((table.prefix + each, table) for each in entry.records for table in tables)
+        return tuple((table.prefix + record, table) for record in entry.records for table in tables)
     patient = owner_of(erasure)
     keys = patient if entry.category is None else patient + entry.category
     ranges: tuple[_Range, ...] = (
@@ -129,7 +129,7 @@ def _hashes_of(key: bytes, found: _Entry) -> tuple[bytes, ...]:
         case RecordEntry(content=content):
             return () if content is None else (content.ciphertext,)
         case KeyGrantEntry():
-            shares = tuple(each.sealed for each in found.shares)
+            shares = tuple(share.sealed for share in found.shares)
             return shares if found.sealed is None else (found.sealed, *shares)
         case SourceEntry():
             return () if found.ciphertext is None else (found.ciphertext,)

@@ -219,7 +219,7 @@ def _remaining_files(request: Request, entry: ErasureEntry, found: Found) -> Ite
     if not is_record_erased(state, found.record):
         return
     person = person_of(state, owner)
-    governed = [each for each in person.ids if person.authority(owner, each)]
+    governed = [person_id for person_id in person.ids if person.authority(owner, person_id)]
     for file in found.files:
         stored = RECORD.get(state, file)
         is_own = stored is not None and stored.organization == version.organization

@@ -51,7 +51,7 @@ def place(request: Request, action: HoldPlace) -> None:
     if HOLD.get(request.state, action.hold) is not None:
         raise Rejected("hold.exists", "hold")
     listed = _holds_entry(request.state, patient)
-    alike = [each.author for each in listed.holds if (each.author is None) == (author is None)]
+    alike = [hold.author for hold in listed.holds if (hold.author is None) == (author is None)]
     if len(alike) >= ACTIVE_HOLDS_MAX or (author and alike.count(author) >= AUTHOR_HOLDS_MAX):
         raise Rejected("hold.too_many", "hold")
     now_ms = request.block.timestamp_ms
@@ -68,8 +68,8 @@ def _is_author(request: Request, hold: HeldScope) -> bool:
     """Returns True if the sender's organization has data that its new `hold` would cover."""
     patient = owner_of(hold.hold)
     return any(
-        overlaps(request.state, [_translated(request.state, hold, each)], each, None)
-        for each in person_of(request.state, patient).merged(patient)
+        overlaps(request.state, [_translated(request.state, hold, merged_id)], merged_id, None)
+        for merged_id in person_of(request.state, patient).merged(patient)
     )
 
 
@@ -89,7 +89,9 @@ def lift(request: Request, action: HoldLift) -> None:
     lifted = replace(entry, lifted_by=request.sender, lifted_ms=now_ms)
     HOLD.put(request.state, action.hold, entry=lifted)
     patient = owner_of(action.hold)
-    held = tuple(it for it in _holds_entry(request.state, patient).holds if it.hold != action.hold)
+    held = tuple(
+        hold for hold in _holds_entry(request.state, patient).holds if hold.hold != action.hold
+    )
     ACTIVE_HOLDS.put(request.state, patient, entry=HoldsEntry(held, now_ms))
     _index(request, action.hold, lifted)
 
@@ -116,14 +118,16 @@ def holds_on(state: EntryReader, patient: bytes) -> list[HeldScope]:
     translated to those of `patient`."""
     merged = person_of(state, patient).merged(patient)
     return [
-        _translated(state, hold, patient) for it in merged for hold in _holds_entry(state, it).holds
+        _translated(state, hold, patient)
+        for merged_id in merged
+        for hold in _holds_entry(state, merged_id).holds
     ]
 
 
 def last_lifted_ms(state: EntryReader, patient: bytes) -> int:
     """Returns the block time at which a hold that covered `patient` was last lifted, or 0."""
     merged = person_of(state, patient).merged(patient)
-    return max(_holds_entry(state, each).lifted_ms for each in merged)
+    return max(_holds_entry(state, merged_id).lifted_ms for merged_id in merged)
 
 
 def is_held(state: EntryReader, patient: bytes, category: bytes | None, author: str) -> bool:
@@ -138,24 +142,31 @@ def covers(
 ) -> bool:
     """Returns True if one of `holds` covers what the member `author` (None: the patient) wrote in
     one of `categories` (empty: in any). A successor's hold covers its predecessors' records."""
-    authors = {it.author for it in holds if not categories or it.category in {None, *categories}}
+    authors = {
+        hold.author for hold in holds if not categories or hold.category in {None, *categories}
+    }
     if None in authors or author in authors:
         return True
     successor = author and acting_for(state, author)
-    return bool(successor) and any(it and acting_for(state, it) == successor for it in authors)
+    return bool(successor) and any(
+        author and acting_for(state, author) == successor for author in authors
+    )
 
 
 def overlaps(
     state: EntryScanner, holds: Sequence[HeldScope], patient: bytes, category: bytes | None
 ) -> bool:
     """Returns True if one of `holds` may cover some data in `category` (None: any) of `patient`."""
-    holds = [each for each in holds if category is None or each.category in {None, category}]
-    if not holds or any(each.author is None for each in holds):
+    holds = [hold for hold in holds if category is None or hold.category in {None, category}]
+    if not holds or any(hold.author is None for hold in holds):
         return bool(holds)
     written = written_under(state, patient, category)
-    members = ((each, OWNER.get(state, author)) for each, author in written or ())
+    members = (
+        (written_category, OWNER.get(state, author)) for written_category, author in written or ()
+    )
     return written is None or any(
-        member and covers(state, holds, (each,), member.organization) for each, member in members
+        member and covers(state, holds, (written_category,), member.organization)
+        for written_category, member in members
     )
 
 

@@ -53,7 +53,7 @@ def move(request: Request, action: RecordMove) -> None:
     """Takes one step of replacing a record that was filed under the wrong patient id with its
     author's copy under the right one."""
     old, new = (
-        own_record(request, *each) for each in ((action.record, "record"), (action.to, "to"))
+        own_record(request, *named) for named in ((action.record, "record"), (action.to, "to"))
     )
     moved = MOVED.get(request.state, action.to)
     if action.access is None:

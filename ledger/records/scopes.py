@@ -42,7 +42,7 @@ def scope_of(state: EntryReader, patient: bytes) -> ScopeEntry:
 
 def category_scope(scope: ScopeEntry, category: bytes) -> CategoryScope:
     """Returns what the patient's entry `scope` says about `category` in particular."""
-    listed = (each for each in scope.categories if each.category == category)
+    listed = (known for known in scope.categories if known.category == category)
     return next(listed, None) or CategoryScope(category, 0, 0, 0)
 
 
@@ -104,7 +104,9 @@ def is_record_erased(state: EntryReader, record: bytes, version: RecordEntry | N
     latest = RECORD.get(state, record)
     if latest is not None and latest.retracted:
         latest = RECORD_VERSION.get(state, record, latest.version - 1)
-    return any(has_erased_key(state, owner_of(record), it) for it in (latest, version) if it)
+    return any(
+        has_erased_key(state, owner_of(record), stored) for stored in (latest, version) if stored
+    )
 
 
 def has_erased_key(state: EntryReader, owner: bytes, version: RecordEntry) -> bool:
@@ -159,12 +161,12 @@ def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) 
 def end_epochs(request: Request, patient: bytes, categories: Categories) -> None:
     """Forces new keys for future records in `categories` (all, if it is empty), under every id that
     a decision of `patient` can reach."""
-    for each in person_of(request.state, patient).covered(patient):
-        is_exact = each == patient or are_built_in(categories, patient)
+    for covered_id in person_of(request.state, patient).covered(patient):
+        is_exact = covered_id == patient or are_built_in(categories, patient)
         end_epochs_of_id(
             request,
-            each,
-            counterparts(request.state, categories, patient, each) if is_exact else (),
+            covered_id,
+            counterparts(request.state, categories, patient, covered_id) if is_exact else (),
         )
 
 
@@ -175,7 +177,10 @@ def end_epochs_of_id(request: Request, patient: bytes, categories: Categories) -
     if not categories:
         changed = ScopeEntry(now_ms, scope.erased, _only_erased(scope))
     else:
-        ended = [replace(category_scope(scope, each), fresh_after_ms=now_ms) for each in categories]
+        ended = [
+            replace(category_scope(scope, category), fresh_after_ms=now_ms)
+            for category in categories
+        ]
         changed = _with(scope, ended)
         if len(changed.categories) > SCOPED_CATEGORIES_MAX:
             # Too many to list individually. Ending all of the patient's epochs is always safe.
@@ -209,10 +214,10 @@ def finish_erasure(request: Request, patient: bytes, category: bytes) -> None:
 
 
 def _only_erased(scope: ScopeEntry) -> tuple[CategoryScope, ...]:
-    return tuple(each for each in scope.categories if each.erased_ms)
+    return tuple(category for category in scope.categories if category.erased_ms)
 
 
 def _with(scope: ScopeEntry, changed: Sequence[CategoryScope]) -> ScopeEntry:
-    known = {each.category: each for each in (*scope.categories, *changed)}
+    known = {category.category: category for category in (*scope.categories, *changed)}
     ordered = tuple(known[category] for category in sorted(known))
     return ScopeEntry(scope.fresh_after_ms, scope.erased, ordered)

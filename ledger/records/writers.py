@@ -68,6 +68,6 @@ def may_change_all(request: Request, patient: bytes) -> bool:
     `patient`, which requires permission to read it."""
     named = named_categories(request.state, Actor(request.sender, request.organization), patient)
     return all(
-        may_change(request, request.sender, Target(patient, each, request.author, None, None))
-        for each in (ANY_CATEGORY, *sorted(named))
+        may_change(request, request.sender, Target(patient, category, request.author, None, None))
+        for category in (ANY_CATEGORY, *sorted(named))
     )

@@ -44,7 +44,7 @@ from ledger.schema.fields import (
 from ledger.schema.table import Table, binary, uint64
 
 _ALL_PURPOSES: Final[tuple[Purpose, ...]] = get_args(Purpose)
-_GENERAL_PURPOSES: Final = tuple(each for each in _ALL_PURPOSES if each != RESEARCH)
+_GENERAL_PURPOSES: Final = tuple(purpose for purpose in _ALL_PURPOSES if purpose != RESEARCH)
 STAFF_PURPOSES: Final[tuple[Purpose, ...]] = ("TREAT",)
 """The purposes of every consent that staff record."""
 SIGNED_WAIT_MS: Final = 30 * DAY_MS

@@ -41,10 +41,10 @@ class Split(Record, frozen=True):
 
     @property
     def custodians(self) -> tuple[str, ...]:
-        return tuple(each.custodian for each in self.shares)
+        return tuple(share.custodian for share in self.shares)
 
     def share_of(self, member: str) -> Share | None:
-        return next((each for each in self.shares if each.custodian == member), None)
+        return next((share for share in self.shares if share.custodian == member), None)
 
 
 class CustodiansName(Record, frozen=True, tag="custodians.name"):

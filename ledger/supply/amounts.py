@@ -40,7 +40,7 @@ def total_of(count: int, unit: str) -> Amount | None:
 def totals_of(counts: Mapping[str, int]) -> tuple[Amount, ...]:
     """Converts `counts`, each unit's quantity in millionths, to `Amount`s sorted by unit."""
     found = [total_of(counts[unit], unit) for unit in sorted(counts)]
-    return tuple([each for each in found if each is not None])
+    return tuple([amount for amount in found if amount is not None])
 
 
 def is_canonical(amount: Amount) -> bool:

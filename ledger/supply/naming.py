@@ -75,7 +75,10 @@ def packaging_levels(name: str) -> list[str]:
     body, rest = name[len(_GTIN) + 1 : _PRODUCT_LENGTH - 1], name[_PRODUCT_LENGTH:]
     total = sum(map(int, body[::2])) + 3 * sum(map(int, body[1::2]))
     others = [digit for digit in range(10) if digit != int(name[len(_GTIN)])]
-    return [name, *[f"{_GTIN}{it}{body}{-(total + 3 * it) % 10}{rest}" for it in others]]
+    return [
+        name,
+        *[f"{_GTIN}{indicator}{body}{-(total + 3 * indicator) % 10}{rest}" for indicator in others],
+    ]
 
 
 def product_name(gtin: str) -> str:

@@ -199,7 +199,7 @@ class ObjectMover:
         self._check_unnamed()
         if self._attachments.erased_objects():
             return False
-        probes = (self._objects.read(each, 0, 1) for each in self._until_closed(erased))
+        probes = (self._objects.read(digest, 0, 1) for digest in self._until_closed(erased))
         if self._compared_ms < erased_ms or not self._is_reconciled:
             return False
         if is_restored := any(probes):
@@ -258,7 +258,7 @@ class ObjectMover:
         attachments, unnamed, requested_ms = self._attachments, None, self._requested_ms
         indexed = ((digest, -1) for digest in attachments.moved())
         merged = self._until_closed(heapq.merge(indexed, self._objects.listing()))
-        for digest, group in groupby(merged, key=lambda each: each[0]):
+        for digest, group in groupby(merged, key=lambda listed: listed[0]):
             *_, (_, size) = group
             if size < 0:
                 with suppress(AttachmentDamaged, AttachmentErased):
@@ -293,10 +293,10 @@ class ObjectMover:
         return untagged(running.digest()) == untagged(digest)
 
     def _until_closed(self, items: Iterable[T]) -> Iterator[T]:
-        for each in items:
+        for item in items:
             if self._is_closed:
                 raise ObjectStoreProblem("objects.failing", "the node is stopping")
-            yield each
+            yield item
 
 
 def fingerprint(url: str) -> bytes:

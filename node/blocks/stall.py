@@ -102,8 +102,11 @@ class Stall:
             },
             "abstains_until": explanation.abstains_until,
             "validators": [_voter(voter, now) for voter in explanation.voters],
-            "explanation": [each.sentence for each in self.statements],
-            "statements": [{"code": each.code, "values": each.values} for each in self.statements],
+            "explanation": [statement.sentence for statement in self.statements],
+            "statements": [
+                {"code": statement.code, "values": statement.values}
+                for statement in self.statements
+            ],
         }
 
 
@@ -126,8 +129,8 @@ def explain_stall(
         if len(voters) - len(absent) < explanation.quorum:
             found.append(_statement("will-wait", **decide, in_reach=len(voters) - len(absent)))
     found += [
-        _why_missing(voters[each], links.get(each), now, explanation.me, explanation.phase)
-        for each in absent
+        _why_missing(voters[member], links.get(member), now, explanation.me, explanation.phase)
+        for member in absent
     ]
     if explanation.waiting_for == "abstention":
         found += [_abstention_end(explanation), _statement("accept-loss")]

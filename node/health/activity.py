@@ -60,7 +60,9 @@ class ActivityLog:
     def samples(self) -> tuple[ActivitySample, ...]:
         """Returns the last 15 minutes of throughput, latency and mempool size, oldest first."""
         now_ms = self._clock.wall_ms()
-        return tuple(it for it in self._samples if 0 <= now_ms - it.time_ms <= WINDOW_S * 1_000)
+        return tuple(
+            sample for sample in self._samples if 0 <= now_ms - sample.time_ms <= WINDOW_S * 1_000
+        )
 
     def _read(self) -> _Reading:
         latency = list(self._metrics.commit_latency.collect())
@@ -74,5 +76,5 @@ class ActivityLog:
 
 
 def _total(families: Iterable[Metric], suffix: str) -> float:
-    series = (each for family in families for each in family.samples)
-    return sum(each.value for each in series if each.name.endswith(suffix))
+    series = (sample for family in families for sample in family.samples)
+    return sum(sample.value for sample in series if sample.name.endswith(suffix))

@@ -200,7 +200,7 @@ def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
 
 def is_any(found: Sequence[Reason], codes: Collection[str]) -> bool:
     """Returns whether any of the reasons for not being ready in `found` has one of `codes`."""
-    return any(each.code in codes for each in found)
+    return any(reason.code in codes for reason in found)
 
 
 def common_offset(offsets_ms: Collection[int], faulty_max: int) -> int:

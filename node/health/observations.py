@@ -55,7 +55,7 @@ class Observations:
             is_accepted = self._proposed == block_hash
             self._unaccepted_count = 0 if is_accepted else self._unaccepted_count + 1
             self._unaccepted_s, self._proposed = now_s, None
-        self._recent.extend((now_s, each) for each in missing)
+        self._recent.extend((now_s, digest) for digest in missing)
 
     def behind_s(self, now_s: float, *, is_behind: bool) -> float | None:
         """Records whether the node lags behind its peers. Returns for how many seconds it has
@@ -74,7 +74,7 @@ class Observations:
             place: self._lagging.get(place, now_s) for place in heights.items() if place[1] < tip
         }
         found = (StuckConsumer(*place, now_s - since_s) for place, since_s in self._lagging.items())
-        return max(found, key=lambda each: (each.for_s, -each.height), default=None)
+        return max(found, key=lambda lag: (lag.for_s, -lag.height), default=None)
 
     def idle_s(self, now_s: float) -> float:
         """Returns the seconds since the last committed block."""
@@ -98,6 +98,8 @@ class Observations:
         """Returns how many of the `missing` committed attachments are overdue, excluding recent
         ones that may be in transit. `is_awaited` tells whether a given hash is still missing."""
         since_s = now_s - ATTACHMENT_GRACE_S
-        in_transit = [it for it in self._recent if it[0] >= since_s and is_awaited(it[1])]
+        in_transit = [
+            recent for recent in self._recent if recent[0] >= since_s and is_awaited(recent[1])
+        ]
         self._recent = deque(in_transit, maxlen=RECENT_ATTACHMENTS_MAX)
         return max(missing - len(in_transit), 0)

@@ -192,7 +192,7 @@ def _replay(
         rejected += sum(not result.ok for result in executed.results)
     tip = store.tip()
     assert tip is not None, "the store has no genesis block"
-    exported = (each for page in reader.state() for each in page)
+    exported = (entry for page in reader.state() for entry in page)
     for number, (theirs, ours) in enumerate(zip_longest(exported, store.state.scan(b"")), 1):
         if theirs != ours:
             raise VerificationFailed(f"state entry {number} differs from the executed state")
@@ -225,8 +225,8 @@ def _check_block(
     )
     prepared = [prepare(raw, parameters) for raw in entry.block.transactions]
     context = BlockContext(header.height, header.timestamp_ms)
-    for index, each in enumerate(prepared):
-        _check_signed(each, context, genesis, store, f"transactions[{index}]")
+    for index, transaction in enumerate(prepared):
+        _check_signed(transaction, context, genesis, store, f"transactions[{index}]")
     return executor.replay(tip.header, validators, entry.block, prepared)
 
 

@@ -178,7 +178,7 @@ def _damaged(name: str, found: dict[str, Any], problem: StoreProblem, directory:
 
 def _attachments(directory: Directory, progress: Callable[[int], None], *, deep: bool) -> Part:
     source = directory.attachments_path
-    sizes = [each.stat().st_size for each in source.rglob("*") if each.is_file()]
+    sizes = [path.stat().st_size for path in source.rglob("*") if path.is_file()]
     found: dict[str, Any] = {"files": len(sizes), "bytes": sum(sizes)}
     if not sizes:
         return Part("attachments", found, None, "the node has not run yet")
@@ -223,7 +223,7 @@ def _open_objects(directory: Directory, attachments: AttachmentStore) -> list[st
         return []
     objects.check()
     attachments.read_object = objects.read
-    return [each.hex() for each, _ in objects.listing() if not attachments.committed([each])]
+    return [digest.hex() for digest, _ in objects.listing() if not attachments.committed([digest])]
 
 
 def _damaged_contents(attachments: AttachmentStore, progress: Callable[[int], None]) -> list[str]:

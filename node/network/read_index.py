@@ -84,10 +84,12 @@ class ReadIndex:
             self._ask(self._begun, self._last_quorum or validators.members)
             ask_all = loop.call_later(ASK_ALL_S, self._ask, self._begun, validators.members)
             begun.timers = (*begun.timers, ask_all)
-        for number, each in list(self._rounds.items()):
-            reached = [it for it, at in each.heights.items() if at <= tip and it in validators]
+        for number, poll in list(self._rounds.items()):
+            reached = [
+                member for member, at in poll.heights.items() if at <= tip and member in validators
+            ]
             if len(reached) >= validators.quorum:
-                each.is_confirmed, self._last_quorum = True, reached[: validators.quorum]
+                poll.is_confirmed, self._last_quorum = True, reached[: validators.quorum]
                 self._end(number)
 
     def _ask(self, number: int, members: Sequence[str]) -> None:

@@ -194,14 +194,14 @@ class Replication:
     def want(self, hashes: Sequence[bytes], owner: str, sender: bytes) -> None:
         """Starts fetching the attachments of a transaction whose `sender` belongs to the member
         `owner`. Fetching continues as long as a pending transaction refers to them."""
-        for each in hashes:
-            self._wanted.add(each, owner, account_of(owner, sender))
+        for digest in hashes:
+            self._wanted.add(digest, owner, account_of(owner, sender))
         self._woken.set()
 
     def want_committed(self, hashes: Sequence[bytes]) -> None:
         """Starts fetching committed attachments that the store lists as missing."""
-        for each in hashes:
-            self._wanted.add(each, COMMITTED, NOBODY)
+        for digest in hashes:
+            self._wanted.add(digest, COMMITTED, NOBODY)
         if hashes:
             self._woken.set()
 
@@ -213,16 +213,18 @@ class Replication:
         if len(self._wanted) > self._wanted.count(COMMITTED):
             self._wanted.retain(named)
         for peer in self._peers.values():
-            peer.expire(self._now_s(), lambda each: each in named or self._attachments.has(each))
+            peer.expire(
+                self._now_s(), lambda digest: digest in named or self._attachments.has(digest)
+            )
 
     async def fetch_for_vote(self, hashes: Sequence[bytes]) -> None:
         """Fetches a proposal's attachments with top priority and waits for them. Raises
         `InvalidBlock` if the height is decided, or an attachment is erased, before all arrive."""
         waiting = []
-        for each in hashes:
-            if not self._attachments.has(each):
-                self._wanted.prioritize(each, NOBODY)
-                waiting.append(self._votes.setdefault(each, asyncio.Event()))
+        for digest in hashes:
+            if not self._attachments.has(digest):
+                self._wanted.prioritize(digest, NOBODY)
+                waiting.append(self._votes.setdefault(digest, asyncio.Event()))
         self._woken.set()
         for event in waiting:
             await event.wait()
@@ -240,13 +242,13 @@ class Replication:
         try:
             async with asyncio.timeout(OBTAIN_S):
                 while absent:
-                    for each in absent:
-                        self._wanted.add(each, READ, NOBODY)
+                    for digest in absent:
+                        self._wanted.add(digest, READ, NOBODY)
                     self._woken.set()
                     with suppress(TimeoutError):
                         async with asyncio.timeout(ROUND_S_MIN):
                             await done.wait()
-                    absent = [each for each in absent if each in waiting]
+                    absent = [digest for digest in absent if digest in waiting]
         except TimeoutError:
             raise Busy(
                 "attachment.missing", "the content has not arrived from a peer yet; retry later"
@@ -270,9 +272,9 @@ class Replication:
                 done.set()
         if not self._wanted:
             return
-        for each in hashes:
-            self._wanted.forget(each)
-            if (event := self._votes.pop(each, None)) is not None:
+        for digest in hashes:
+            self._wanted.forget(digest)
+            if (event := self._votes.pop(digest, None)) is not None:
                 event.set()
 
     # Messages from peers.
@@ -310,8 +312,8 @@ class Replication:
 
     def _record_holdings(self, member: str, hashes: Sequence[bytes]) -> None:
         new = self._peer(member).holds(hashes, self._now_s())
-        for each in hashes:
-            self._wanted.held_by(member, each)
+        for digest in hashes:
+            self._wanted.held_by(member, digest)
         self._woken.set()
         self._arrived(new)
 
@@ -340,7 +342,7 @@ class Replication:
         if member not in self._validators:
             return
         pending = await self._serving.run(self._attachments.pending)
-        hashes = [each.hash for each in pending[-INITIAL_HASHES_MAX:]]
+        hashes = [attachment.hash for attachment in pending[-INITIAL_HASHES_MAX:]]
         for start in range(0, len(hashes), ANNOUNCED_IDS_MAX):
             have = AttachmentHave(tuple(hashes[start : start + ANNOUNCED_IDS_MAX]))
             self._mesh.send(member, Channel.BULK, *encode(have))
@@ -373,10 +375,10 @@ class Replication:
     def _read_response(self, request: AttachmentRequest) -> AttachmentChunk:
         parts: list[AttachmentPart] = []
         offset, remaining = request.offset, request.length
-        for each in request.hashes:
+        for digest in request.hashes:
             try:
-                size = self._attachments.size(each)
-                content = self._attachments.read_range(each, offset, remaining)
+                size = self._attachments.size(digest)
+                content = self._attachments.read_range(digest, offset, remaining)
             except AttachmentErased, AttachmentMissing, AttachmentDamaged:
                 parts.append(AttachmentPart(None, b""))
             else:
@@ -411,8 +413,8 @@ class Replication:
         count_max = WANTED_OWNER_MAX - here
         after = self._read_up_to
         hashes = await self._workers.run(lambda: self._attachments.awaited(after, count_max))
-        for each in hashes:
-            self._wanted.add(each, COMMITTED, NOBODY)
+        for digest in hashes:
+            self._wanted.add(digest, COMMITTED, NOBODY)
         if len(hashes) == count_max:
             self._read_up_to = hashes[-1]
         else:
@@ -430,12 +432,12 @@ class Replication:
         connected = self._mesh.connected(Channel.BULK)
         for member in self._peers.keys() - set(connected):
             self._peers[member].offers.clear()
-        ready = [each for each in connected if now_s >= self._peer(each).paused_until_s]
+        ready = [member for member in connected if now_s >= self._peer(member).paused_until_s]
         self._wanted.peers = ready
-        validators = [each for each in self._validators if each in ready]
+        validators = [validator for validator in self._validators if validator in ready]
         # No vote waits for an observer, so it can try one peer after another.
         self._wanted.in_flight_max = len(validators) // 3 + 1 if self._is_validator else 1
-        for member in (*validators, *(each for each in ready if each not in validators)):
+        for member in (*validators, *(peer for peer in ready if peer not in validators)):
             peer = self._peers[member]
             for subject in Subject:
                 if subject not in peer.busy and (asked := self._choose(member, subject, now_s)):
@@ -451,7 +453,7 @@ class Replication:
             return {digest: _Reason(member, account_of(member), size) for digest, size in offers}
         choose = self._wanted.choose_urgent if subject is Subject.VOTES else self._wanted.choose
         chosen = choose(member, now_s, peer.asked_max)
-        return {each: _Reason(*self._wanted.reason(each), None) for each in chosen}
+        return {digest: _Reason(*self._wanted.reason(digest), None) for digest in chosen}
 
     async def _exchange(
         self,
@@ -487,7 +489,9 @@ class Replication:
                     dealt_with.add(digest)
                     rest = tasks.create_task(self._read_rest(member, digest, asked, first, workers))
                     rest.add_done_callback(lambda _: peer.downloads.remove(download))
-            self._wanted.missed([each for each in open_ if each not in dealt_with], self._now_s())
+            self._wanted.missed(
+                [digest for digest in open_ if digest not in dealt_with], self._now_s()
+            )
             self._wanted.unanswered(member, received.unanswered)
             # Offers that did not fit in the response wait for the next request.
             for digest in received.unanswered[: OFFERS_MEMBER_MAX - len(peer.offers)]:
@@ -624,7 +628,9 @@ class Replication:
                 if self._attachments.has(digest):
                     return True  # Another peer was faster.
                 now_s, validators = self._now_s(), map(self._peers.get, self._validators)
-                sources = sum((digest, False) in each.downloads for each in validators if each)
+                sources = sum(
+                    (digest, False) in validator.downloads for validator in validators if validator
+                )
                 may_be_false = sources <= (len(self._validators) - 1) // 3
                 self._wanted.progressed(digest, now_s, now_s - begun_s if may_be_false else None)
                 content = await self._next_part(member, digest, offset)
@@ -655,7 +661,9 @@ class Replication:
         self._round_s, self._next_round_s = ROUND_S_MIN, 0.0
         self.resolved(kept)
         if self._is_validator:
-            self.announce([each for each in kept if asked[each].owner not in {COMMITTED, READ}])
+            self.announce(
+                [digest for digest in kept if asked[digest].owner not in {COMMITTED, READ}]
+            )
 
     def _penalize(self, member: str, peer: Source, fault: str) -> None:
         peer.failed(self._now_s())

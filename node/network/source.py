@@ -68,19 +68,21 @@ class Source:
     def holds(self, hashes: Iterable[bytes], now_s: float) -> list[bytes]:
         """Records that the peer announced these attachments at `now_s`. Returns the new hashes."""
         new = []
-        for each in hashes:
-            if self.holdings.pop(each, None) is None:
-                new.append(each)
-            self.holdings[each] = now_s
+        for digest in hashes:
+            if self.holdings.pop(digest, None) is None:
+                new.append(digest)
+            self.holdings[digest] = now_s
         while len(self.holdings) > HOLDINGS_MEMBER_MAX:
             self.holdings.popitem(last=False)
         return new
 
     def expire(self, now_s: float, is_needed: Callable[[bytes], bool]) -> None:
         """Forgets attachments that the peer announced long ago, unless they are still needed."""
-        old = list(takewhile(lambda each: now_s - self.holdings[each] > HOLDING_S, self.holdings))
-        for each in old:
-            del self.holdings[each]
+        old = list(
+            takewhile(lambda digest: now_s - self.holdings[digest] > HOLDING_S, self.holdings)
+        )
+        for digest in old:
+            del self.holdings[digest]
         self.holds(filter(is_needed, old), now_s)
 
     def on_response(self, took_s: float, size: int) -> None:

@@ -141,7 +141,7 @@ class Sync:
         These are the observers, which would otherwise all poll each other while idle. A different
         observer is still asked each time, in case it has become a validator."""
         connected = self._mesh.connected(Channel.BULK)
-        observers = [each for each in connected if each not in self._validators()]
+        observers = [peer for peer in connected if peer not in self._validators()]
         if self._target >= self._height() or len(observers) in {0, len(connected)}:
             return []
         self._polls += 1
@@ -199,7 +199,7 @@ class Sync:
                     asked[loop.create_task(self._ask_one(member, ask))] = (member, loop.time())
                 wait_s = PEER_TIMEOUT_S if member is None else self._timeout_s
                 await asyncio.wait(asked, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
-                for task in [each for each in asked if each.done()]:
+                for task in [task for task in asked if task.done()]:
                     member, since_s = asked.pop(task)
                     if (found := task.result()) is not None:
                         took_s = loop.time() - since_s
@@ -226,7 +226,7 @@ class Sync:
         ]
         return min(
             members,
-            key=lambda each: (self._block_s.get(each, 0.0), each != self._source),
+            key=lambda peer: (self._block_s.get(peer, 0.0), peer != self._source),
             default=None,
         )
 
@@ -302,11 +302,11 @@ class Sync:
 
 def _decode(response: BlockRange, height: int) -> list[tuple[Block, Certificate]]:
     blocks: list[tuple[Block, Certificate]] = []
-    for index, each in enumerate(response.blocks):
-        block = BLOCK.decode(each.block)
-        if each.certificate is None:
+    for index, certified in enumerate(response.blocks):
+        block = BLOCK.decode(certified.block)
+        if certified.certificate is None:
             raise InvalidMessage("sync.no_certificate", f"blocks[{index}].certificate")
-        certificate = CERTIFICATE.decode(each.certificate)
+        certificate = CERTIFICATE.decode(certified.certificate)
         if block.header.height != height + index:
             raise InvalidMessage("sync.other_height", f"blocks[{index}].header.height")
         blocks.append((block, certificate))

@@ -192,7 +192,7 @@ def _networks(value: Any) -> tuple[str, ...]:
         value = [part.strip() for part in value.split(",") if part.strip()]
     try:
         # Convert to `str` first, or ip_network would accept an integer as an address.
-        return tuple(str(ipaddress.ip_network(str(each))) for each in value)
+        return tuple(str(ipaddress.ip_network(str(network))) for network in value)
     except TypeError, ValueError:
         raise ValueError("IP addresses or networks, such as 10.0.0.0/24") from None
 
@@ -201,34 +201,36 @@ def _origins(value: Any) -> tuple[str, ...]:
     """Normalizes web origins to the form that browsers send, since they are compared exactly."""
     expected = "origins of the form https://HOST[:PORT] (http:// only for loopback)"
     try:
-        urls = [urlsplit(public_url(each).lower()) for each in _strings(value)]
+        urls = [urlsplit(public_url(origin).lower()) for origin in _strings(value)]
     except ValueError:
         raise ValueError(expected) from None
-    if any(each.path or "*" in each.netloc for each in urls):
+    if any(url.path or "*" in url.netloc for url in urls):
         raise ValueError(expected)
     return tuple(
-        each.geturl().removesuffix(":443" if each.scheme == "https" else ":80") for each in urls
+        url.geturl().removesuffix(":443" if url.scheme == "https" else ":80") for url in urls
     )
 
 
 def _strings(value: Any) -> tuple[str, ...]:
     if isinstance(value, str):
         value = [part.strip() for part in value.split(",") if part.strip()]
-    if not isinstance(value, list | tuple) or not all(isinstance(each, str) for each in value):
+    if not isinstance(value, list | tuple) or not all(
+        isinstance(element, str) for element in value
+    ):
         raise ValueError('a list such as ["urn:oid:1.2.36.146"]')
     return tuple(value)
 
 
 def _codes(value: Any) -> tuple[str, ...]:
     codes = _strings(value)
-    if not all(re.fullmatch(r"[^|\s]+\|[^|]+", each) for each in codes):
+    if not all(re.fullmatch(r"[^|\s]+\|[^|]+", code) for code in codes):
         raise ValueError('a list of codes with their systems, such as ["urn:example|code"]')
     return codes
 
 
 def _principal_ids(value: Any) -> tuple[str, ...]:
     ids = _strings(value)
-    if not all(re.fullmatch("[0-9a-f]{32}", each) for each in ids):
+    if not all(re.fullmatch("[0-9a-f]{32}", listed_id) for listed_id in ids):
         raise ValueError("a list of principal IDs, each with 32 hex digits")
     return ids
 
@@ -258,11 +260,11 @@ def _hosts(value: Any) -> tuple[str, ...]:
     expected = 'a list of host names or addresses, such as ["erp.example.org"]'
     if not isinstance(value, list | tuple):
         raise ValueError(expected)  # noqa: TRY004 - same error for any bad value
-    for each in value:
+    for host in value:
         # Entries must equal a parsed URL's hostname, which is what they are compared with.
-        if not isinstance(each, str) or urlsplit(f"//{each}").hostname != each.strip("[]"):
+        if not isinstance(host, str) or urlsplit(f"//{host}").hostname != host.strip("[]"):
             raise ValueError(expected)
-    return tuple(each.strip("[]") for each in value)
+    return tuple(host.strip("[]") for host in value)
 
 
 def _addresses(value: Any) -> dict[str, str]:
@@ -745,7 +747,7 @@ def _flatten(document: Mapping[str, Any]) -> dict[str, Any]:
     flat: dict[str, Any] = {}
     for name, value in document.items():
         if isinstance(value, dict) and name in _TABLES:
-            flat |= {f"{name}.{inner}": each for inner, each in value.items()}
+            flat |= {f"{name}.{inner}": setting for inner, setting in value.items()}
         else:
             flat[name] = value
     return flat
@@ -813,7 +815,7 @@ def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
 
 
 def _check_hl7v2(config: NodeConfig) -> None:
-    tls = any(each.certificate for each in config.hl7v2_senders.values())
+    tls = any(sender.certificate for sender in config.hl7v2_senders.values())
     check_senders(config.hl7v2_senders, config.gateway_patient_systems, tls=tls)
     listen = config.hl7v2_listen
     if listen is None or (config.api_without_tls and not tls):

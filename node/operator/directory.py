@@ -116,7 +116,7 @@ class Directory:
     def contents(self) -> list[Path]:
         """Returns the paths in the directory, except for `lost+found`, which even a new disk
         has."""
-        return [each for each in self.path.iterdir() if each.name != "lost+found"]
+        return [path for path in self.path.iterdir() if path.name != "lost+found"]
 
     def contains(self, path: Path) -> bool:
         """Returns whether `path`, after following all links, is in this directory."""

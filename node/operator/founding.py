@@ -42,10 +42,10 @@ def make_genesis(
     validator with the lowest member ID.
     """
     members = tuple(sorted((card.member for card in cards), key=lambda member: member.id))
-    for one, next_one in pairwise(members):
-        if one.id == next_one.id:
+    for current, following in pairwise(members):
+        if current.id == following.id:
             fix = "pass each member's card once; every member needs its own ID"
-            raise InvalidMemberCard(f"two cards belong to {one.id!r}", fix=fix)
+            raise InvalidMemberCard(f"two cards belong to {current.id!r}", fix=fix)
     voting = [member.id for member in members if member.node is not None]
     if not voting:
         raise InvalidMemberCard("no card includes a node, so there would be no validator")

@@ -13,7 +13,7 @@ from client.charsets import codec_of
 from node.operator.errors import InvalidSetting, UnknownSetting
 
 NEVER_IGNORED: Final = frozenset(
-    f"ADT^A{each}" for each in (18, 23, 24, 29, 30, *range(34, 38), *range(39, 52))
+    f"ADT^A{event}" for event in (18, 23, 24, 29, 30, *range(34, 38), *range(39, 52))
 )
 """The HL7 v2 message types that merge, move, unlink or delete data. They cannot be ignored, because
 that would leave wrong records."""
@@ -52,7 +52,7 @@ class Sender:
 
 def parse_senders(value: Any) -> dict[str, Sender]:
     """Parses a TOML table into a {name: sender} dict. Raises `ValueError` or `OperatorError`."""
-    if not isinstance(value, dict) or not all(isinstance(each, dict) for each in value.values()):
+    if not isinstance(value, dict) or not all(isinstance(table, dict) for table in value.values()):
         raise ValueError("a table for each sender, such as [hl7v2.senders.laboratory]")
     return {name: _sender(name, table) for name, table in value.items()}
 
@@ -77,7 +77,7 @@ def _sender(name: str, table: dict[str, Any]) -> Sender:
     where = f"hl7v2.senders.{name}"
     if not re.fullmatch(r"[a-z0-9][a-z0-9_-]{0,63}", name):
         raise ValueError("sender names of up to 64 lowercase letters, digits, - and _")
-    known = [each.name for each in fields(Sender)[1:]]
+    known = [field.name for field in fields(Sender)[1:]]
     for key in sorted(table.keys() - known):
         close = difflib.get_close_matches(key, known, n=1, cutoff=0)
         raise UnknownSetting(f"unknown key {key!r} in {where}", fix=f"did you mean {close[0]}?")

@@ -139,8 +139,10 @@ def for_restore(
     decrypt earlier records, plus a new key. Raises `WalletError` if that is too many keys.
     """
     service, administrator = (
-        structs.replace(it, principal=restored_principal(genesis_hash, it.signing_key.public))
-        for it in (organization.service, organization.administrator)
+        structs.replace(
+            wallet, principal=restored_principal(genesis_hash, wallet.signing_key.public)
+        )
+        for wallet in (organization.service, organization.administrator)
     )
     if previous is not None:
         service = structs.replace(service, organization_keys=previous.organization_keys)
@@ -288,7 +290,7 @@ def change_passphrase(keys_path: Path, old: bytes, new: bytes, random: Random) -
         return relock(read_bounded(path, FILE_BYTES_MAX), passphrase, new, MODERATE, random)
 
     changed = {}
-    for path in sorted(each for each in keys_path.iterdir() if each.suffix in _KEY_SUFFIXES):
+    for path in sorted(path for path in keys_path.iterdir() if path.suffix in _KEY_SUFFIXES):
         for passphrase in (old, new):
             with suppress(KeysUnavailable, WalletError):
                 changed[path] = encrypt_again(path, passphrase)

@@ -23,8 +23,8 @@ class LastBackup(msgspec.Struct, frozen=True):
 def key_files(directory: Directory) -> dict[str, bytes]:
     """Reads the files in `keys/`, except for locks and temporary files. The result is keyed by
     their paths below the node's directory."""
-    found = (each for each in directory.keys_path.glob("[!.]*") if each.is_file())
-    return {f"keys/{each.name}": each.read_bytes() for each in sorted(found)}
+    found = (path for path in directory.keys_path.glob("[!.]*") if path.is_file())
+    return {f"keys/{path.name}": path.read_bytes() for path in sorted(found)}
 
 
 def record_backup(directory: Directory, time_ms: int, files: Mapping[str, bytes]) -> None:
@@ -57,6 +57,6 @@ def backup_warnings(directory: Directory) -> Iterator[NodeWarning]:
         return
     new = [name for name, raw in files.items() if last.hashes.get(name) != sha256(raw).digest()]
     if new:
-        names = ("storage.objects" if each == "objects" else each for each in new)
+        names = ("storage.objects" if name == "objects" else name for name in new)
         cause = f"the last backup does not have the current {', '.join(names)}"
         yield NodeWarning("backup.outdated", cause, _FIX)

@@ -42,9 +42,9 @@ class RedactingFilter(logging.Filter):
 
     def filter(self, record: logging.LogRecord) -> bool:
         if isinstance(record.args, dict):
-            record.args = {name: redact(each) for name, each in record.args.items()}
+            record.args = {name: redact(argument) for name, argument in record.args.items()}
         elif record.args:
-            record.args = tuple(redact(each) for each in record.args)
+            record.args = tuple(redact(argument) for argument in record.args)
         for name, value in list(record.__dict__.items()):
             if name not in _STANDARD:
                 record.__dict__[name] = redact(value)
@@ -197,7 +197,7 @@ def _extras(record: logging.LogRecord) -> dict[str, Any]:
 def _describe(error: BaseException) -> str:
     name = type(error).__name__
     if isinstance(error, BaseExceptionGroup):
-        return f"{name}[{', '.join(_describe(each) for each in error.exceptions[:FRAMES_MAX])}]"
+        return f"{name}[{', '.join(_describe(inner) for inner in error.exceptions[:FRAMES_MAX])}]"
     return f"{name}: {redact(str(error))}" if isinstance(error, _SAFE_EXCEPTIONS) else name
 
 
@@ -212,8 +212,8 @@ def _exception(
     lines = [_describe(error), *locations]
     if isinstance(error, BaseExceptionGroup):
         lines.extend(
-            _exception((type(each), each, each.__traceback__))
-            for each in error.exceptions[:FRAMES_MAX]
+            _exception((type(inner), inner, inner.__traceback__))
+            for inner in error.exceptions[:FRAMES_MAX]
         )
     cause = error.__cause__
     if cause is not None:

@@ -24,9 +24,9 @@ def _value(value: object) -> str:
         case int() | float():
             return repr(value)
         case list() | tuple():
-            return f"[{', '.join(_value(each) for each in value)}]"
+            return f"[{', '.join(_value(element) for element in value)}]"
         case dict():
-            pairs = (f"{_value(key)} = {_value(each)}" for key, each in value.items())
+            pairs = (f"{_value(key)} = {_value(setting)}" for key, setting in value.items())
             return f"{{ {', '.join(pairs)} }}"
         case _:
             # A JSON string is a valid TOML string, except that TOML also requires escaping DEL.

@@ -174,7 +174,7 @@ class DiskAwareBackend(NodeBackend):
         try:
             self._space.check_writable(None)
         except Busy as busy:
-            taken = [each for each in submissions if not adds_content(each[0])]
+            taken = [submission for submission in submissions if not adds_content(submission[0])]
             outcomes = iter(await super().submit_many(taken) if taken else ())
             return [busy if adds_content(raw) else next(outcomes) for raw, _ in submissions]
         return await super().submit_many(submissions)
@@ -188,7 +188,7 @@ def adds_content(raw: bytes) -> bool:
     that moves a record away from the wrong patient, because each move erases one original.
     """
     try:
-        kinds = [kind_of(each) for each in BODY.decode(SIGNED.decode(raw).body).actions]
+        kinds = [kind_of(action) for action in BODY.decode(SIGNED.decode(raw).body).actions]
     except InvalidMessage:
         return False
     return SupplyCapture in kinds or kinds.count(RecordPut) > kinds.count(RecordMove)

@@ -49,7 +49,9 @@ def _load(path: Path) -> BatchVerifier:
     key = SigningKey(bytes(32))
     valid = Claim(key.public, key.sign_raw(b"self-test"), b"self-test")
     batches = (
-        [*[valid] * at, each, *[valid] * (2 - at)] for each in _forgeries(valid) for at in range(3)
+        [*[valid] * at, forgery, *[valid] * (2 - at)]
+        for forgery in _forgeries(valid)
+        for at in range(3)
     )
     if not all_valid([valid] * 3) or any(map(all_valid, batches)):
         raise ValueError("the native library failed its self-test")

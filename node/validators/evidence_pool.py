@@ -106,7 +106,7 @@ class EvidencePool:
 
     def on_connect(self, member: str) -> None:
         """Sends all stored evidence to a member that has just connected."""
-        every = [each for slots in self._known.values() for each in slots.values()]
+        every = [evidence for slots in self._known.values() for evidence in slots.values()]
         for start in range(0, len(every), EVIDENCE_ITEMS_MAX):
             self._mesh.send(
                 member, Channel.BULK, *_share_frame(every[start : start + EVIDENCE_ITEMS_MAX])
@@ -124,9 +124,9 @@ class EvidencePool:
         """After a block is decided, verifies the evidence that peers sent for a future height, if
         that height's validators are now known."""
         for member, early in self._early.items():
-            due = [each for each in early if self._can_check(each[1])]
-            for each in due:
-                early.remove(each)
+            due = [received for received in early if self._can_check(received[1])]
+            for received in due:
+                early.remove(received)
             self._add_valid(member, [evidence for _, evidence in due])
 
     def expire(self) -> None:
@@ -187,4 +187,4 @@ class EvidencePool:
 
 
 def _share_frame(evidence: Sequence[Evidence]) -> tuple[int, bytes]:
-    return encode(EvidenceShare(tuple([EVIDENCE.encode(each) for each in evidence])))
+    return encode(EvidenceShare(tuple([EVIDENCE.encode(proof) for proof in evidence])))

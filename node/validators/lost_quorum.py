@@ -115,7 +115,7 @@ class Survivor:
         parent = self._parent(adopted)
         if unknown := set(gone) - {*self._tip.validators.members, *parent.validators.members}:
             raise InvalidStatement(f"not a validator: {', '.join(sorted(unknown))}")
-        survivors = tuple(each for each in parent.validators.members if each not in gone)
+        survivors = tuple(member for member in parent.validators.members if member not in gone)
         if unable := sorted(set(survivors) & set(suspended_members(self._store.state))):
             raise InvalidStatement(
                 f"a suspended member has no active administrator to sign: {', '.join(unable)}",
@@ -146,15 +146,15 @@ class Survivor:
         if self._me not in recovery.survivors:
             raise InvalidStatement(f"the statement does not name {self._me} as a survivor")
         signature = key.sign(self._genesis.hash, Domain.RECOVERY, recovery.header.hash)
-        others = (each for each in recovery.approvals if each.principal != principal)
+        others = (approval for approval in recovery.approvals if approval.principal != principal)
         recovery = replace(
             recovery, approvals=(*others, Approval(principal, key.public, signature))
         )
         self._check_record()
         self._check_seal(recovery.header)
         parent = self._check(draft, recovery)
-        steps = [each.certificate for each in self._store.lineage_steps(self._height + 1)]
-        if any(each.is_recovery and each.block_hash not in recovered(checkpoint) for each in steps):
+        steps = [step.certificate for step in self._store.lineage_steps(self._height + 1)]
+        if any(step.is_recovery and step.block_hash not in recovered(checkpoint) for step in steps):
             fix = "install the earlier statement on the node that starts the new one"
             raise InvalidStatement("the statement omits an earlier recovery", fix=fix)
         # Block time never goes back, so a date in the future would end consents early.
@@ -181,7 +181,9 @@ class Survivor:
         the node lacks earlier blocks too and will fetch them all from peers.
         """
         checkpoint, adopted = statement.checkpoint, adopted_by(statement)
-        own = [each for each in checkpoint.recoveries if each.header == checkpoint.header]
+        own = [
+            recovery for recovery in checkpoint.recoveries if recovery.header == checkpoint.header
+        ]
         if not own or not last_committed(statement)[0] <= self._height < checkpoint.header.height:
             return []
         blocks = [(Block(checkpoint.header, ()), checkpoint.certificate)]
@@ -263,10 +265,13 @@ class Survivor:
         # They will never send a Commit, so only the remaining validators could decide the block.
         signed = payload(self._genesis.hash, Domain.RECOVERY, _sealed_bytes(header))
         validators = self._tip.validators
-        signatures = {it.validator: it.signature for it in seals if it.validator != self._me}
+        signatures = {
+            seal.validator: seal.signature for seal in seals if seal.validator != self._me
+        }
         silent = sum(
-            it.member in signatures and verify(it.public_key, signatures[it.member], signed)
-            for it in validators
+            validator.member in signatures
+            and verify(validator.public_key, signatures[validator.member], signed)
+            for validator in validators
         )
         return validators.n - silent >= validators.quorum
 
@@ -329,14 +334,16 @@ class Survivor:
         """Signs the `header` of a block that a recovery statement adds or adopts after `parent`,
         with this node's current key among `keys`. Returns a certificate with that signature and
         those in `so_far`."""
-        key = next((each for each in keys if each.public == parent.validators.key(self._me)), None)
+        key = next((key for key in keys if key.public == parent.validators.key(self._me)), None)
         if key is None:
             fix = "restore keys/node.keys from the latest backup"
             raise RecoveryRefused("this node lacks its current consensus key", fix=fix)
         signed = _sealed_bytes(header)
-        seals = {each.validator: each for each in so_far.seals}
+        seals = {seal.validator: seal for seal in so_far.seals}
         seals[self._me] = Seal(self._me, key.sign(self._genesis.hash, Domain.RECOVERY, signed))
-        return replace(_unsigned(header), seals=tuple(seals[each] for each in sorted(seals)))
+        return replace(
+            _unsigned(header), seals=tuple(seals[validator] for validator in sorted(seals))
+        )
 
     def _statement(
         self, checkpoint: Checkpoint, adopted: Adopted | None, parent: _Parent
@@ -376,11 +383,17 @@ def check_peers(
     the node `me` would draft to declare the members in `gone` lost. If `installing`, validators
     that have already installed the statement are ignored.
     """
-    reached = {each["member"]: each for each in seen["validators"] if each["connected"]}
-    codes = {each["code"] for each in seen["reasons"]}
+    reached = {
+        validator["member"]: validator for validator in seen["validators"] if validator["connected"]
+    }
+    codes = {reason["code"] for reason in seen["reasons"]}
     if installing and "quorum.recovered" in codes:
         # Validators that have installed the statement are no longer at this node's height.
-        reached = {member: it for member, it in reached.items() if it["height"] == seen["height"]}
+        reached = {
+            member: validator
+            for member, validator in reached.items()
+            if validator["height"] == seen["height"]
+        }
     if statement is None:
         height = seen["height"]
     else:
@@ -403,13 +416,19 @@ def check_peers(
         if (voter["height"] or 0) > height:
             raise RecoveryRefused(f"{member} has committed a block after block {height}")
     if is_first:
-        _check_signers([it for it in seen["validators"] if it["member"] not in gone], me, height)
+        _check_signers(
+            [validator for validator in seen["validators"] if validator["member"] not in gone],
+            me,
+            height,
+        )
 
 
 def _check_signers(survivors: Sequence[Mapping[str, Any]], me: str, height: int) -> None:
     """Raises `RecoveryRefused` unless all `survivors` seem able to sign the statement that `me`
     would draft after block `height`. Once `me` has signed, it cannot draft another one."""
-    view = next((each["prepared_view"] for each in survivors if each["member"] == me), None)
+    view = next(
+        (survivor["prepared_view"] for survivor in survivors if survivor["member"] == me), None
+    )
     for voter in survivors:
         member, prepared = voter["member"], voter["prepared_view"]
         if member != me and not (voter["connected"] and voter["height"] == height):

@@ -68,7 +68,7 @@ class OwnCheckpoint:
 
     def _save_at(self, height: int) -> None:
         steps, vouched = self._store.lineage_steps(height + 1), recovered(self._known)
-        if any(it.certificate.is_recovery and it.header.hash not in vouched for it in steps):
+        if any(step.certificate.is_recovery and step.header.hash not in vouched for step in steps):
             raise InvalidCheckpoint(
                 "the node no longer has a recovery statement that its chain relies on",
                 fix="install the statement again with medlock quorum install",

@@ -67,7 +67,7 @@ class RemovalStatus:
         if self._me in validators:
             return None
         changes = reversed(self._store.lineage(tip_height + 1))
-        return next((each for each in changes if self._me in self._before(each)), None)
+        return next((height for height in changes if self._me in self._before(height)), None)
 
     def _before(self, height: int) -> ValidatorSet:
         return validators_at(self._store, self._genesis, height)

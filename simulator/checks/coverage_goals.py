@@ -111,7 +111,7 @@ class CoverageTracker(Observer):
         ):
             self.reached.add("hours later")
         self._times_ms[header.hash] = header.timestamp_ms
-        latest_ms = max(each.clock.wall_ms() for each in self.simulation.machines.values())
+        latest_ms = max(machine.clock.wall_ms() for machine in self.simulation.machines.values())
         ahead_ms = header.timestamp_ms - latest_ms
         is_minimal_step = header.timestamp_ms - 1 == self._times_ms.get(header.parent_hash)
         if (

@@ -124,7 +124,9 @@ class PrefixChains(Invariant):
         the (f+1)th fastest honest clock.
         """
         simulation = self.simulation
-        honest = [each.clock.latest_ms() for each in simulation.machines.values() if each.honest]
+        honest = [
+            machine.clock.latest_ms() for machine in simulation.machines.values() if machine.honest
+        ]
         fastest = sorted(honest, reverse=True)
         limit_ms = simulation.parameters.at(height).timestamp_drift_ms_max
         return fastest[min(simulation.validators.at(height).f, len(fastest) - 1)] + limit_ms
@@ -212,11 +214,12 @@ class Certified(Invariant):
         commit = Commit(certificate.height, certificate.view, certificate.block_hash)
         installed = machine.later_members.checkpoint.recoveries if machine.later_members else ()
         is_recovery = certificate.is_recovery and any(
-            header.hash in {each.header.hash, each.header.parent_hash} for each in installed
+            header.hash in {recovery.header.hash, recovery.header.parent_hash}
+            for recovery in installed
         )
         domain = Domain.RECOVERY if is_recovery else Domain.COMMIT
         signed = payload(self.simulation.genesis.hash, domain, COMMIT.encode(commit))
-        keys = {each.member: each.public_key for each in validators.at(height)}
+        keys = {validator.member: validator.public_key for validator in validators.at(height)}
         valid = {
             seal.validator
             for seal in certificate.seals
@@ -339,7 +342,8 @@ class ValidatorsOnly(Invariant):
         if not machine.honest:
             return
         validators = {
-            each.member: each.public_key for each in self.simulation.validators.at(message.height)
+            validator.member: validator.public_key
+            for validator in self.simulation.validators.at(message.height)
         }
         key = validators.get(signed.sender)
         canonical = MESSAGE.encode(message)
@@ -517,7 +521,9 @@ class AttachmentsStored(Invariant):
         if not machine.honest or machine.process is None:
             return
         reader = BlockReader(machine.ledger.pairs)
-        waiting = {each.hash for each in machine.process.node.parts.attachments.pending()}
+        waiting = {
+            attachment.hash for attachment in machine.process.node.parts.attachments.pending()
+        }
         for height in heights if waiting else ():
             block, results = reader.block(height), reader.results(height)
             if block is None or results is None:

@@ -118,7 +118,7 @@ class CommitWithholder(Adversary):
         if isinstance(signed.message, Commit):
             return ()
         validators, machines = self.simulation.validators.current, self.simulation.machines
-        voters = [each for each in self.others() if machines[each].member in validators]
+        voters = [name for name in self.others() if machines[name].member in validators]
         shown = voters[: validators.quorum - 1]
         if isinstance(signed.message, PrePrepare) and frame.target not in shown:
             return ()
@@ -249,7 +249,7 @@ class Censor(Adversary):
             if process is None or not process.alive:
                 return
             pool = process.node.parts.mempool
-            pool.remove([each.id for each in pool if each.prepared.transaction.sender == victim])
+            pool.remove([entry.id for entry in pool if entry.prepared.transaction.sender == victim])
             self.simulation.loop.call_later(self.PERIOD_S, forget)
 
         forget()
@@ -269,20 +269,20 @@ class BadBlockSource(Adversary):
         )
         return (replace(frame, kind=kind, payload=payload),)
 
-    def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
-        if each.certificate is None:
-            return each
+    def _falsified(self, certified: CertifiedBlock) -> CertifiedBlock:
+        if certified.certificate is None:
+            return certified
         match self.rng.randrange(3):
             case 0:
-                damaged = bytearray(each.certificate)
+                damaged = bytearray(certified.certificate)
                 damaged[-1] ^= 1
-                return replace(each, certificate=bytes(damaged))
+                return replace(certified, certificate=bytes(damaged))
             case 1:
-                return replace(each, certificate=None)
+                return replace(certified, certificate=None)
             case _:
-                damaged = bytearray(each.block)
+                damaged = bytearray(certified.block)
                 damaged[len(damaged) // 2] ^= 1
-                return replace(each, block=bytes(damaged))
+                return replace(certified, block=bytes(damaged))
 
 
 class Flooder(Adversary):

@@ -259,9 +259,9 @@ class Chaos:
     def _shift_clocks(self) -> None:
         """Shifts one clock, or all clocks as if their shared time source were wrong."""
         offset_ms = self._rng.choice((-3_600_000, -20_000, -3_000, 3_000, 20_000, 3_600_000))
-        one = self._rng.choice(self._simulation.names)
+        chosen = self._rng.choice(self._simulation.names)
         follows_wrong_source = self._rng.random() < 0.25
-        for name in self._simulation.names if follows_wrong_source else [one]:
+        for name in self._simulation.names if follows_wrong_source else [chosen]:
             self._simulation.shift_clock(name, offset_ms)
 
     def _break_disk(self) -> None:
@@ -295,8 +295,8 @@ class Chaos:
         simulation = self._simulation
         for name, kind in self._profile.byzantine.items():
             if kind == TWINS:
-                others = [each for each in simulation.names if each not in {name, f"{name}2"}]
-                simulation.show(name, [each for each in others if self._rng.random() < 0.5])
+                others = [other for other in simulation.names if other not in {name, f"{name}2"}]
+                simulation.show(name, [other for other in others if self._rng.random() < 0.5])
 
     def _change_members(self) -> None:
         """Requests a membership change, unless it could leave more than f faulty validators."""

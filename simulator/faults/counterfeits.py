@@ -62,17 +62,17 @@ class Counterfeiter(Adversary):
         else:
             # The node does not know the requested block, so it must be one of the rival blocks.
             known = list(self._blocks.values())[-1:]
-            blocks = tuple(CertifiedBlock(BLOCK.encode(each), None) for each in known)
+            blocks = tuple(CertifiedBlock(BLOCK.encode(block), None) for block in known)
         kind, payload = encode(replace(response, blocks=blocks))
         return (replace(frame, kind=kind, payload=payload),)
 
-    def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
-        """Returns the block to serve to a peer in place of the certified block `each`. At random,
+    def _falsified(self, certified: CertifiedBlock) -> CertifiedBlock:
+        """Returns the block to serve to a peer in place of the block `certified`. At random,
         this is either the original or an altered copy that has the original's signatures."""
-        if each.certificate is None or self.rng.random() > FORGERY_SHARE:
-            return each
-        block = altered_block(BLOCK.decode(each.block), self.me)
-        certificate = CERTIFICATE.decode(each.certificate)
+        if certified.certificate is None or self.rng.random() > FORGERY_SHARE:
+            return certified
+        block = altered_block(BLOCK.decode(certified.block), self.me)
+        certificate = CERTIFICATE.decode(certified.certificate)
         forged = replace(certificate, block_hash=block.header.hash)
         return CertifiedBlock(BLOCK.encode(block), CERTIFICATE.encode(forged))
 
@@ -110,7 +110,7 @@ class Counterfeiter(Adversary):
         """Returns the validators to name as the signers of a forged certificate: a quorum that
         includes the adversary's own member."""
         validators = self.simulation.validators.current
-        others = [each for each in validators.members if each != self.me]
+        others = [member for member in validators.members if member != self.me]
         return tuple(sorted((self.me, *others[: validators.quorum - 1])))
 
     def _view_change(self, view_change: ViewChange, block: Block) -> ViewChange:
@@ -126,8 +126,8 @@ class Counterfeiter(Adversary):
     def _new_view(self, new_view: NewView, block: Block) -> NewView:
         """Forges a NewView that proposes `block` and hides all prepared certificates."""
         changes = tuple(
-            self._without_certificate(each) if each.view_change.prepared is not None else each
-            for each in new_view.view_changes
+            self._without_certificate(change) if change.view_change.prepared is not None else change
+            for change in new_view.view_changes
         )
         proposal = PrePrepare(new_view.height, new_view.view, block.header.hash)
         signature = self.sign(proposal).signature

@@ -87,7 +87,9 @@ class LostQuorum:
         machine = self._simulation.machines[name]
         assert machine.process is not None, f"{name} is down"
         replica = machine.process.node.engine.replica
-        view = next(it.prepared_view for it in replica.explain().voters if it.member == name)
+        view = next(
+            voter.prepared_view for voter in replica.explain().voters if voter.member == name
+        )
         return replica.sealed is not None, -1 if view is None else view
 
     def _sign(self, name: str, draft: MemberList | None) -> MemberList:

@@ -29,7 +29,7 @@ ADDED_ADVERSARY_SHARE: Final = 0.4
 COPYCAT: Final = "copycat"
 COPYCAT_SHARE: Final = 0.25
 """Among runs with room for a faulty member, the fraction whose first primary is a copycat."""
-_ON_ANY_MEMBER: Final = tuple(each for each in ADVERSARIES if each != COPYCAT)
+_ON_ANY_MEMBER: Final = tuple(adversary for adversary in ADVERSARIES if adversary != COPYCAT)
 LOST_QUORUM_SHARE: Final = 0.2
 OUTAGES_SHARE: Final = 0.25
 SUPPLY_SHARE: Final = 0.3
@@ -144,9 +144,9 @@ def _draw_faulty_members(profile: FaultProfile, rng: Random) -> None:
     faulty = rng.randint(0, faults_max(profile.n))
     kinds = (
         *(
-            each
-            for each in _ON_ANY_MEMBER
-            if each not in {*MEMBERSHIP_ADVERSARIES, *ADDED_ADVERSARIES}
+            adversary
+            for adversary in _ON_ANY_MEMBER
+            if adversary not in {*MEMBERSHIP_ADVERSARIES, *ADDED_ADVERSARIES}
         ),
         TWINS,
     )

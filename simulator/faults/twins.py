@@ -135,10 +135,10 @@ def _run(number: int, report: TwinsReport) -> None:
     ) as simulation:
         simulation.twin(TWIN)
         simulation.start()
-        for each in scenario(number):
+        for twins_round in scenario(number):
             before = decisions.count
-            _arrange(simulation, each)
-            for name in _machines(each.leader):
+            _arrange(simulation, twins_round)
+            for name in _machines(twins_round.leader):
                 simulation.submit(name)
             simulation.advance(simulation.streams["pace"].choice(PACES_S))
             report.rounds += 1
@@ -151,15 +151,15 @@ def _machines(member: str) -> tuple[str, ...]:
     return (TWIN, f"{TWIN}2") if member == TWIN else (member,)
 
 
-def _arrange(simulation: Simulation, each: Round) -> None:
-    """Sets up the partition and the primary for `each`, one round of a twins scenario."""
+def _arrange(simulation: Simulation, twins_round: Round) -> None:
+    """Sets up the partition and the primary for one round of a twins scenario."""
     simulation.heal()
-    away = set(each.apart)
+    away = set(twins_round.apart)
     hidden = {frozenset((TWIN, f"{TWIN}2"))}
-    for one in PROCESSES:
-        for other in PROCESSES:
-            if one < other and (one in away) != (other in away):
-                hidden.add(frozenset((one, other)))
+    for first in PROCESSES:
+        for second in PROCESSES:
+            if first < second and (first in away) != (second in away):
+                hidden.add(frozenset((first, second)))
     if f"{TWIN}2" not in away:
         group = [name for name in PROCESSES[2:] if name not in away]
         for index, name in enumerate(group):
@@ -170,7 +170,7 @@ def _arrange(simulation: Simulation, each: Round) -> None:
         del frame
         if packet is None or not isinstance(packet.signed.message, PrePrepare | NewView):
             return False
-        return packet.signed.sender != each.leader
+        return packet.signed.sender != twins_round.leader
 
     simulation.drop(is_lost)
 

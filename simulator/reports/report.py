@@ -96,7 +96,7 @@ class Report:
         """The exit code of `medlock simulate`, for the most serious problem in any of the runs."""
         if self.interrupted or self.missing:
             return ExitCode.INTERRUPTED
-        if self.worker_errors or any(each.harness_error for each in self.failures):
+        if self.worker_errors or any(failure.harness_error for failure in self.failures):
             return ExitCode.HARNESS
         if self.nondeterministic:
             return ExitCode.NONDETERMINISM
@@ -126,14 +126,14 @@ class Report:
             "nondeterministic": self.nondeterministic,
             "worker_errors": self.worker_errors,
             "scenarios": dict(sorted(self.scenarios.items())),
-            "failures": [_failure(each) for each in self.failures],
+            "failures": [_failure(failure) for failure in self.failures],
         }
 
     def junit(self) -> str:
         """Returns JUnit XML with a test case for each run and each required coverage goal."""
         cases = list(self._cases())
-        failures = sum("<failure " in each for each in cases)
-        errors = sum("<error " in each for each in cases)
+        failures = sum("<failure " in case for case in cases)
+        errors = sum("<error " in case for case in cases)
         counts = f'tests="{len(cases)}" failures="{failures}" errors="{errors}"'
         time = f'time="{self.wall_s:.3f}"'
         return "\n".join(
@@ -167,13 +167,13 @@ class Report:
                 yield _junit_case(f"coverage goal: {goal}", 0, "" if self.goals[goal] else inner)
 
     def lines(self) -> list[str]:
-        lines = [line for each in self.failures for line in failure_lines(each, self.commit)]
+        lines = [line for failure in self.failures for line in failure_lines(failure, self.commit)]
         lines += self.worker_errors
-        lines += [f"nondeterministic: {each}" for each in self.nondeterministic]
+        lines += [f"nondeterministic: {run}" for run in self.nondeterministic]
         lines += [
             f"coverage goal not reached: {goal}: {COVERAGE_GOALS[goal]}" for goal in self.unreached
         ]
-        failed = Counter(each.scenario for each in self.failures)
+        failed = Counter(failure.scenario for failure in self.failures)
         for path, count in self.scenarios.items():
             verdict = f"{failed[path]} of {count} failed" if failed[path] else "passed"
             lines.append(f"{path}: {verdict}")
@@ -269,16 +269,18 @@ def merged(documents: Sequence[tuple[str, Any]]) -> Report:
     if not reports:
         raise InvalidInput("--merge needs the JSON files that --report wrote")
     whole = Report(
-        min(each.first for each in reports), max(each.last for each in reports), reports[0].commit
+        min(report.first for report in reports),
+        max(report.last for report in reports),
+        reports[0].commit,
     )
-    for (name, _), each in zip(documents, reports, strict=True):
-        if each.commit != whole.commit:
-            cause = f"this report is for commit {each.commit}, not {whole.commit}"
+    for (name, _), report in zip(documents, reports, strict=True):
+        if report.commit != whole.commit:
+            cause = f"this report is for commit {report.commit}, not {whole.commit}"
             raise InvalidInput(f"{name}: {cause}; merge only reports of one commit")
-        if twice := sorted(set(whole.done) & set(each.done)):
+        if twice := sorted(set(whole.done) & set(report.done)):
             where = format_ranges(to_ranges(twice))
             raise InvalidInput(f"{name}: seeds {where} are already in an earlier report")
-        _add(whole, each)
+        _add(whole, report)
     whole.missing = sorted(set(whole.missing) - set(whole.done))
     return whole
 
@@ -295,7 +297,7 @@ def _add(whole: Report, part: Report) -> None:
     whole.worker_errors += part.worker_errors
     whole.done += part.done
     whole.missing += part.missing
-    failures = {each.seed: each for each in part.failures}
+    failures = {failure.seed: failure for failure in part.failures}
     for seed in part.done:
         whole.cases.append(Case(f"seed {seed}", 0.0, failures.get(seed)))
 

@@ -133,9 +133,9 @@ class SimulatedDisk:
 
     def make_directory(self, path: PurePath) -> None:
         """Creates a directory and its parents, durably."""
-        for each in (path, *path.parents):
-            self._names.setdefault(str(each), {})
-            self._durable.setdefault(str(each), {})
+        for folder in (path, *path.parents):
+            self._names.setdefault(str(folder), {})
+            self._durable.setdefault(str(folder), {})
 
     def is_directory(self, path: PurePath) -> bool:
         return str(path) in self._names
@@ -200,13 +200,13 @@ class SimulatedDisk:
         """Deletes `directory` recursively and durably."""
         below = f"{directory}/"
         for table in (self._names, self._durable):
-            for name in [each for each in table if f"{each}/".startswith(below)]:
+            for name in [name for name in table if f"{name}/".startswith(below)]:
                 del table[name]
 
     def copy(self, directory: PurePath) -> Files:
         """Returns a backup of the durable files below `directory`."""
         return {
-            name: {each: file.copy() for each, file in files.items()}
+            name: {file_name: file.copy() for file_name, file in files.items()}
             for name, files in self._durable.items()
             if name == str(directory) or name.startswith(f"{directory}/")
         }
@@ -215,7 +215,7 @@ class SimulatedDisk:
         """Replaces the content of `directory` with `backup`."""
         self.wipe(directory)
         for name, files in backup.items():
-            self._names[name] = {each: file.copy() for each, file in files.items()}
+            self._names[name] = {file_name: file.copy() for file_name, file in files.items()}
             self._durable[name] = dict(self._names[name])
 
     def files_below(self, directory: PurePath) -> list[SimulatedFile]:

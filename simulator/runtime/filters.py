@@ -29,11 +29,14 @@ class Filter:
         return arguments.get("message") in {None, summarize(frame, packet).what}
 
     def __str__(self) -> str:
-        details = {name: each for name, each in self.arguments.items() if name != "message"}
+        details = {name: argument for name, argument in self.arguments.items() if name != "message"}
         return " ".join(
             [
                 str(self.arguments.get("message", "all")),
-                *(f"{name} {''.join(map(str, _listed(each)))}" for name, each in details.items()),
+                *(
+                    f"{name} {''.join(map(str, _listed(argument)))}"
+                    for name, argument in details.items()
+                ),
             ]
         )
 

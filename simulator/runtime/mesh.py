@@ -24,14 +24,16 @@ class MachineMesh:
         self._trust([peer.member for peer in peers])
 
     def _trust(self, members: Collection[str]) -> None:
-        self._members = sorted(each for each in members if each != self._endpoint.member)
+        self._members = sorted(member for member in members if member != self._endpoint.member)
         self._network.trust(self._endpoint, self._members)
 
     def send(self, member: str, channel: Channel, kind: int, payload: bytes) -> bool:
         return self._network.send(self._endpoint, member, channel, kind, payload)
 
     def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
-        return tuple(each for each in self._members if self.send(each, channel, kind, payload))
+        return tuple(
+            member for member in self._members if self.send(member, channel, kind, payload)
+        )
 
     def connected(self, channel: Channel) -> list[str]:
         del channel  # A simulated connection always has both channels.

@@ -198,7 +198,7 @@ class Network:
             self._close(connection, "peer ended")
 
     def _others(self, endpoint: Endpoint) -> list[Endpoint]:
-        return [each for each in self._endpoints.values() if each is not endpoint]
+        return [other for other in self._endpoints.values() if other is not endpoint]
 
     @property
     def is_cut(self) -> bool:
@@ -247,8 +247,8 @@ class Network:
             self._close(endpoint.links[member], "unknown")
         self.dial_all()
 
-    def is_linked(self, one: str, other: str) -> bool:
-        endpoint = self._endpoints.get(one)
+    def is_linked(self, name: str, other: str) -> bool:
+        endpoint = self._endpoints.get(name)
         peer = self._endpoints.get(other)
         if endpoint is None or peer is None:
             return False
@@ -258,10 +258,10 @@ class Network:
     def dial_all(self) -> None:
         """Schedules a connection attempt between all machines that are not yet connected."""
         endpoints = list(self._endpoints.values())
-        for index, one in enumerate(endpoints):
+        for index, endpoint in enumerate(endpoints):
             for other in endpoints[index + 1 :]:
-                if other.member not in one.links:
-                    self._dial(one, other)
+                if other.member not in endpoint.links:
+                    self._dial(endpoint, other)
 
     def fall_silent(self, endpoint: Endpoint, is_paused: Callable[[], bool]) -> None:
         """Closes a paused node's connections after `SILENCE_S`, as its peers' ping timeouts would.
@@ -278,49 +278,49 @@ class Network:
         if (source, target) in self._blocked:
             self._break(source, target, "silent")
 
-    def _break(self, one: str, other: str, reason: str) -> None:
-        if self.is_linked(one, other):
-            self._close(self._endpoints[one].links[self._endpoints[other].member], reason)
+    def _break(self, name: str, other: str, reason: str) -> None:
+        if self.is_linked(name, other):
+            self._close(self._endpoints[name].links[self._endpoints[other].member], reason)
 
-    def _dial(self, one: Endpoint, other: Endpoint) -> None:
-        if one.member != other.member and _trust_each_other(one, other):
+    def _dial(self, endpoint: Endpoint, other: Endpoint) -> None:
+        if endpoint.member != other.member and _trust_each_other(endpoint, other):
             delay_s = self._rng.random() * DIAL_S_MAX
-            self._loop.call_later(delay_s, self._connect, one, other)
+            self._loop.call_later(delay_s, self._connect, endpoint, other)
 
-    def _connect(self, one: Endpoint, other: Endpoint) -> None:
-        names = (one.name, other.name)
+    def _connect(self, dialer: Endpoint, other: Endpoint) -> None:
+        names = (dialer.name, other.name)
         is_possible = (
-            one.is_responsive
+            dialer.is_responsive
             and other.is_responsive
-            and other.member not in one.links
-            and one.member not in other.links
-            and _trust_each_other(one, other)
+            and other.member not in dialer.links
+            and dialer.member not in other.links
+            and _trust_each_other(dialer, other)
             and names not in self._blocked
             and names[::-1] not in self._blocked
             and frozenset(names) not in self._apart
         )
-        ours = common_version(one.release, other.release)
-        theirs = common_version(other.release, one.release)
+        ours = common_version(dialer.release, other.release)
+        theirs = common_version(other.release, dialer.release)
         if not is_possible or ours is None or theirs is None:
             return
-        banned_until_s = self._banned_until_s(one, other)
+        banned_until_s = self._banned_until_s(dialer, other)
         if banned_until_s is not None:
-            self._loop.call_at(banned_until_s + 0.001, self._connect, one, other)
+            self._loop.call_at(banned_until_s + 0.001, self._connect, dialer, other)
             return
         connection = _Connection(
-            one, other, self._loop.time(), {one.name: ours, other.name: theirs}
+            dialer, other, self._loop.time(), {dialer.name: ours, other.name: theirs}
         )
-        one.links[other.member] = other.links[one.member] = connection
-        for endpoint, peer in ((one, other), (other, one)):
+        dialer.links[other.member] = other.links[dialer.member] = connection
+        for endpoint, peer in ((dialer, other), (other, dialer)):
             self._note_connection("connect", endpoint, peer)
             for channel in Channel:
                 self._call(endpoint, endpoint.events.connected, peer.member, channel)
 
-    def _banned_until_s(self, one: Endpoint, other: Endpoint) -> float | None:
+    def _banned_until_s(self, endpoint: Endpoint, other: Endpoint) -> float | None:
         now_s = self._loop.time()
         bans = (
-            one.scores.banned_until_s(other.member, now_s),
-            other.scores.banned_until_s(one.member, now_s),
+            endpoint.scores.banned_until_s(other.member, now_s),
+            other.scores.banned_until_s(endpoint.member, now_s),
         )
         return max((at for at in bans if at is not None), default=None)
 
@@ -328,8 +328,8 @@ class Network:
         if not connection.is_open:
             return
         connection.is_open = False
-        one, other = connection.one, connection.other
-        for endpoint, peer in ((one, other), (other, one)):
+        dialer, other = connection.one, connection.other
+        for endpoint, peer in ((dialer, other), (other, dialer)):
             del endpoint.links[peer.member]
             for is_bulk in (False, True):
                 self._last_us.pop((endpoint.name, peer.name, is_bulk), None)
@@ -337,7 +337,7 @@ class Network:
                 self._note_connection("disconnect", endpoint, peer, reason)
                 for channel in Channel:
                     self._call(endpoint, endpoint.events.disconnected, peer.member, channel)
-        self._dial(one, other)
+        self._dial(dialer, other)
 
     def _call(
         self,
@@ -365,8 +365,8 @@ class Network:
         frame = Frame(source.name, connection.end_of(source).name, channel, kind, raw)
         if source.rewrite is None:
             return self._carry(frame, connection)
-        for each in source.rewrite(frame):
-            self.inject(source, each)
+        for rewritten in source.rewrite(frame):
+            self.inject(source, rewritten)
         return True
 
     def inject(self, source: Endpoint, frame: Frame) -> None:
@@ -460,7 +460,7 @@ class Network:
         lane.free_at_us = max(lane.free_at_us, self._loop.now_us) + took_us
         if size > PART_BYTES and took_us:
             lane.split_bytes += size
-            lane.split = [each for each in lane.split if each[2] > self._loop.now_us]
+            lane.split = [held for held in lane.split if held[2] > self._loop.now_us]
             lane.split.append((size, took_us, lane.free_at_us))
         return lane.free_at_us
 
@@ -550,9 +550,9 @@ class Network:
         self._trace.add(Event(self._loop.now_us, kind, endpoint.name, peer.name, note=reason))
 
 
-def _trust_each_other(one: Endpoint, other: Endpoint) -> bool:
+def _trust_each_other(endpoint: Endpoint, other: Endpoint) -> bool:
     """Returns whether two nodes know each other's TLS certificates, as they must to connect."""
-    return one.member in other.trusted and other.member in one.trusted
+    return endpoint.member in other.trusted and other.member in endpoint.trusted
 
 
 _GARBAGE: Final = FrameSummary("garbage")

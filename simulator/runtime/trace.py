@@ -67,7 +67,7 @@ class Event(Value, frozen=True, array_like=True):
         place = f" {self.height}/{self.view}" if self.height >= 0 else ""
         to = {"send": " → ", "deliver": " ← ", "drop": " ↛ "}.get(self.kind, " ~ ")
         peer = f"{to}{self.peer}" if self.peer else ""
-        rest = " ".join(each for each in (self.what, self.block, self.note) if each)
+        rest = " ".join(part for part in (self.what, self.block, self.note) if part)
         at_s = f"{self.at_us / 1e6:12.6f}"
         return f"{at_s}  {self.kind:<11} {self.node}{peer}{place}  {rest}".rstrip()
 
@@ -103,7 +103,9 @@ class Trace:
     def last(self, count: int = LAST_EVENTS) -> list[Event]:
         """Returns the latest events in order, omitting frame deliveries, drops and heartbeats."""
         chosen = [
-            each for each in self.events if each.kind not in _TRAVEL and each.what not in _CHATTER
+            event
+            for event in self.events
+            if event.kind not in _TRAVEL and event.what not in _CHATTER
         ]
         return chosen[-count:]
 

@@ -64,7 +64,7 @@ class ScenarioRecorder(Observer):
         def watched(*arguments: Any, **named: Any) -> Any:
             if name == "start" and not self._begun:
                 machines = self.simulation.machines.values()
-                self.drift_ppm = {each.name: each.clock.drift_ppm for each in machines}
+                self.drift_ppm = {machine.name: machine.clock.drift_ppm for machine in machines}
             is_ours = (
                 self._begun
                 and self.end_s is None
@@ -108,7 +108,11 @@ class ScenarioRecorder(Observer):
             arguments = {**dict(zip(parameters, given, strict=False)), **named}
             self._add(
                 action,
-                {parameter: each for parameter, each in arguments.items() if each is not None},
+                {
+                    parameter: argument
+                    for parameter, argument in arguments.items()
+                    if argument is not None
+                },
             )
 
     def _write_submission(self, node: str, named: dict[str, Any], result: Any) -> None:

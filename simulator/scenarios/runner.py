@@ -130,8 +130,8 @@ def _perform_events(simulation: Simulation, scenario: Scenario, actions: Scenari
         simulation.machines[name].clock.drift_ppm = drift_ppm
     simulation.start()
     for event in sorted(
-        (each for each in scenario.events if each.at_s is not None),
-        key=lambda each: each.at_s or 0.0,
+        (event for event in scenario.events if event.at_s is not None),
+        key=lambda event: event.at_s or 0.0,
     ):
         assert event.at_s is not None, "a timed event must have a time"
         _advance_to(simulation, event.at_s)
@@ -149,11 +149,11 @@ def _advance_to(simulation: Simulation, at_s: float) -> None:
 def _check_expectations(simulation: Simulation, scenario: Scenario, views: DecisionViews) -> None:
     expected = scenario.expectations
     honest = honest_known_nodes(simulation)
-    lowest = min((simulation.height(each) for each in honest), default=0)
+    lowest = min((simulation.height(name) for name in honest), default=0)
     decided = max(views.highest.values(), default=0)
-    unanswered = sum(each.state != "acknowledged" for each in simulation.submissions)
+    unanswered = sum(submission.state != "acknowledged" for submission in simulation.submissions)
     receipts = len(simulation.submissions) - unanswered
-    undecided = [f"{each.kind} {each.member}" for each in simulation.membership.pending]
+    undecided = [f"{change.kind} {change.member}" for change in simulation.membership.pending]
     facts: dict[str, tuple[Callable[[Any], bool], str]] = {
         "height_at_least": (lambda most: lowest >= most, f"a running node is at height {lowest}"),
         "acknowledged_at_least": (lambda least: receipts >= least, f"{receipts} receipts"),
@@ -167,7 +167,7 @@ def _check_expectations(simulation: Simulation, scenario: Scenario, views: Decis
         ),
         "decided_view_at_most": (lambda most: decided <= most, f"decided in view {decided}"),
         "converged": (
-            lambda _: len({simulation.state_digest(each) for each in honest}) <= 1,
+            lambda _: len({simulation.state_digest(name) for name in honest}) <= 1,
             f"the running nodes are at different heights: {simulation.heights()}",
         ),
         "validators": (
@@ -194,9 +194,9 @@ class ScenarioActions(Observer):
     simulation: Simulation
 
     def __init__(self, scenario: Scenario) -> None:
-        self.waiting = [each for each in scenario.events if each.when is not None]
+        self.waiting = [event for event in scenario.events if event.when is not None]
         self._left = list(scenario.events)
-        self._followers = [each for each in scenario.events if each.after]
+        self._followers = [event for event in scenario.events if event.after]
         self._impossible: list[tuple[ScenarioEvent, str]] = []
         self._submitted: dict[str, Submission] = {}
         self.is_over = False
@@ -209,7 +209,7 @@ class ScenarioActions(Observer):
         """The events that were not performed, with the reasons; impossible ones come first."""
         never = "the step that this event waits for was never reached"
         unfollowed = "the event that this one follows fired too late or never"
-        left = [(each, never if each.when else unfollowed) for each in self._left]
+        left = [(event, never if event.when else unfollowed) for event in self._left]
         return self._impossible + left
 
     def sent(self, machine: Machine, signed: Signed) -> None:
@@ -241,10 +241,12 @@ class ScenarioActions(Observer):
         self._left.remove(event)
         wanted = arguments.pop("node", None)
         node = self._resolve_node(wanted, context_node) if wanted else ""
-        for each in self._followers:
-            if each.after == event.id:
+        for follower in self._followers:
+            if follower.after == event.id:
                 # A timer that is due after the scenario ends simply never fires.
-                simulation.loop.call_later(each.delay_s, partial(self._do_later, each, node))
+                simulation.loop.call_later(
+                    follower.delay_s, partial(self._do_later, follower, node)
+                )
         action = getattr(self, f"_{event.action}", None)
         if wanted and not node:
             self._impossible.append((event, f"no node is {wanted} at that time"))
@@ -357,7 +359,7 @@ class ScenarioActions(Observer):
         primary = simulation.primary(context_node if context_node in simulation.running else None)
         if name == "primary":
             return primary
-        return next((each for each in simulation.running if each != primary), "")
+        return next((name for name in simulation.running if name != primary), "")
 
 
 def _matches(when: When, machine: Machine, step: str, height: int, view: int) -> bool:

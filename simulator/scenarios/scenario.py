@@ -177,7 +177,7 @@ SEED_MAX: Final = 2**63 - 1
 
 def swarm_rates() -> list[str]:
     """Returns the names of the numeric settings in a scenario file's `[swarm]` table."""
-    return [each for each in FaultProfile.__dataclass_fields__ if each not in _NOT_RATES]
+    return [name for name in FaultProfile.__dataclass_fields__ if name not in _NOT_RATES]
 
 
 def load_scenario(path: Path) -> Scenario:
@@ -370,27 +370,27 @@ class _Reader:
     def _check_references(self, events: tuple[ScenarioEvent, ...], seconds: float) -> None:
         """Checks that event IDs are unique and that each event can fire in a run of `seconds`."""
         by_id: dict[str, ScenarioEvent] = {}
-        for each in events:
-            if each.id in by_id:
-                before = by_id[each.id].line
-                raise self.fault(each.line, f"id {each.id!r} is already used on line {before}")
-            if each.id:
-                by_id[each.id] = each
-        for each in events:
-            again = each.arguments.get("again", "")
-            for key, other in (("after", each.after), ("again", again)):
+        for event in events:
+            if event.id in by_id:
+                before = by_id[event.id].line
+                raise self.fault(event.line, f"id {event.id!r} is already used on line {before}")
+            if event.id:
+                by_id[event.id] = event
+        for event in events:
+            again = event.arguments.get("again", "")
+            for key, other in (("after", event.after), ("again", again)):
                 if other and other not in by_id:
-                    at = self._line(key, each.line)
+                    at = self._line(key, event.line)
                     known = _suggestions(other, by_id)
                     raise self.fault(at, f"{key}: no event has the id {other!r}{known}")
             if again and by_id[again].action != "submit":
                 raise self.fault(
-                    self._line("again", each.line),
+                    self._line("again", event.line),
                     f"again: {again!r} is not the id of a submit event",
                 )
-        for each in events:
-            self._check_chain(each, by_id, seconds)
-            self._check_prerequisite(each, events)
+        for event in events:
+            self._check_chain(event, by_id, seconds)
+            self._check_prerequisite(event, events)
 
     def _check_chain(
         self, event: ScenarioEvent, by_id: dict[str, ScenarioEvent], seconds: float
@@ -417,12 +417,16 @@ class _Reader:
         if first is None:
             return
         node = event.arguments["node"]
-        known = {*NAMES, *(f"{each}2" for each in NAMES)}
-        for each in events:
-            both_named = node in known and each.arguments.get("node") in known
-            is_other = both_named and each.arguments["node"] != node
-            is_later = each.at_s is not None and event.at_s is not None and each.at_s > event.at_s
-            if each.action == first and not is_other and not is_later:
+        known = {*NAMES, *(f"{name}2" for name in NAMES)}
+        for candidate in events:
+            both_named = node in known and candidate.arguments.get("node") in known
+            is_other = both_named and candidate.arguments["node"] != node
+            is_later = (
+                candidate.at_s is not None
+                and event.at_s is not None
+                and candidate.at_s > event.at_s
+            )
+            if candidate.action == first and not is_other and not is_later:
                 return
         cause = f"{event.action} of {node} can never fire: no {first} comes before it"
         raise self.fault(event.line, cause)
@@ -536,7 +540,7 @@ class _Reader:
 
     def _node(self, name: object, line: int, *, role: bool = False) -> None:
         names = NAMES[: self._nodes + self._standbys]
-        twins = {f"{each}2" for each in self._twins}
+        twins = {f"{twin}2" for twin in self._twins}
         if name in names or name in twins or (role and name in ROLES):
             return
         if role and name == SAME:
@@ -599,4 +603,4 @@ def _type_name(kind: type | tuple[type, ...]) -> str:
     names = {int: "an integer", str: "a string", bool: "true or false", list: "a list"}
     if isinstance(kind, type):
         return names[kind]
-    return "a number" if float in kind else " or ".join(names[each] for each in kind)
+    return "a number" if float in kind else " or ".join(names[option] for option in kind)

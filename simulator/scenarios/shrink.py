@@ -114,7 +114,7 @@ class _Search:
     def descend(self, smaller: Callable[[Scenario], Iterator[Scenario]]) -> None:
         """Repeatedly replaces the smallest failing scenario so far with a variant that still fails.
         `smaller` yields the reduced variants of a scenario."""
-        while any(self.accepts(each) for each in smaller(self.best)):
+        while any(self.accepts(candidate) for candidate in smaller(self.best)):
             pass
 
     def record_events(self) -> None:
@@ -135,8 +135,8 @@ class _Search:
         same action first, and then ever smaller chunks of events."""
         if not self.best.events:
             return
-        for action in sorted({each.action for each in self.best.events}):
-            self._without([each for each in self.best.events if each.action == action])
+        for action in sorted({event.action for event in self.best.events}):
+            self._without([event for event in self.best.events if event.action == action])
         size = (len(self.best.events) + 1) // 2
         while size:
             for at in range(len(self.best.events) - size, -size, -size):
@@ -144,7 +144,7 @@ class _Search:
             size //= 2
 
     def _without(self, left_out: Sequence[ScenarioEvent]) -> bool:
-        kept = [each for each in self.best.events if each not in left_out]
+        kept = [event for event in self.best.events if event not in left_out]
         smaller = replace(self.best, events=_without_dangling(kept))
         return bool(left_out) and self.accepts(smaller)
 
@@ -159,7 +159,7 @@ class _Search:
             outcome = self._run(tried, actions)
             if outcome.invariant == self.invariant:
                 skipped = [event for event, _ in actions.skipped]
-                kept = [each for each in tried.events if each not in skipped]
+                kept = [event for event in tried.events if event not in skipped]
                 self.best = replace(tried, events=_without_dangling(kept))
                 self.outcome = outcome
                 self._report_progress()
@@ -217,7 +217,7 @@ def _simpler_profiles(scenario: Scenario) -> Iterator[Scenario]:
 
 
 def _with_fewer_members(scenario: Scenario) -> Iterator[Scenario]:
-    for n in (each for each in _SIZES if each < scenario.nodes):
+    for n in (size for size in _SIZES if size < scenario.nodes):
         yield _with_members(scenario, n, scenario.standbys)
     for standbys in range(scenario.standbys):
         yield _with_members(scenario, scenario.nodes, standbys)
@@ -244,8 +244,8 @@ def _simpler_events(scenario: Scenario) -> Iterator[Scenario]:
     yield from _with_fewer_members(scenario)
     yield from _with_fewer_faults(scenario)
     events = scenario.events
-    last_s = max((each.at_s or 0.0 for each in events), default=0.0)
-    if all(each.at_s is not None for each in events):
+    last_s = max((event.at_s or 0.0 for event in events), default=0.0)
+    if all(event.at_s is not None for event in events):
         for seconds in (last_s, (last_s + scenario.seconds) / 2):
             if round(seconds, 3) + 0.1 < scenario.seconds:
                 yield replace(scenario, seconds=max(0.001, round(seconds + 0.0005, 3)))
@@ -254,17 +254,17 @@ def _simpler_events(scenario: Scenario) -> Iterator[Scenario]:
             yield replace(scenario, events=(*events[:index], simpler, *events[index + 1 :]))
     for digits in (0, 1, 2):
         rounded = tuple(
-            replace(each, at_s=round(each.at_s, digits)) if each.at_s is not None else each
-            for each in events
+            replace(event, at_s=round(event.at_s, digits)) if event.at_s is not None else event
+            for event in events
         )
         in_order = all((a.at_s or 0) <= (b.at_s or 0) for a, b in pairwise(rounded))
         if rounded != events and in_order and not _is_round(events, digits):
-            seconds = max(scenario.seconds, *(each.at_s or 0.0 for each in rounded))
+            seconds = max(scenario.seconds, *(event.at_s or 0.0 for event in rounded))
             yield replace(scenario, events=rounded, seconds=seconds)
 
 
 def _is_round(events: Sequence[ScenarioEvent], digits: int) -> bool:
-    return all(each.at_s is None or round(each.at_s, digits) == each.at_s for each in events)
+    return all(event.at_s is None or round(event.at_s, digits) == event.at_s for event in events)
 
 
 def _simplifications(event: ScenarioEvent) -> Iterator[ScenarioEvent]:
@@ -283,7 +283,7 @@ def _simplifications(event: ScenarioEvent) -> Iterator[ScenarioEvent]:
 
 def _with_members(scenario: Scenario, n: int, standbys: int) -> Scenario:
     members = NAMES[: n + standbys]
-    names = {*members, *(f"{each}2" for each in members)}
+    names = {*members, *(f"{member}2" for member in members)}
     byzantine = {name: kind for name, kind in scenario.byzantine.items() if name in names}
     profile = scenario.swarm
     if profile is not None:
@@ -291,14 +291,14 @@ def _with_members(scenario: Scenario, n: int, standbys: int) -> Scenario:
         profile = replace(
             profile, n=n, standbys=standbys, byzantine=byzantine, disk_failures=failures
         )
-    kept = [_restricted_to(each, names) for each in scenario.events]
+    kept = [_restricted_to(event, names) for event in scenario.events]
     return replace(
         scenario,
         nodes=n,
         standbys=standbys,
         byzantine=byzantine,
         drift_ppm={name: ppm for name, ppm in scenario.drift_ppm.items() if name in names},
-        events=_without_dangling([each for each in kept if each is not None]),
+        events=_without_dangling([event for event in kept if event is not None]),
         swarm=profile,
     )
 
@@ -306,18 +306,18 @@ def _with_members(scenario: Scenario, n: int, standbys: int) -> Scenario:
 def _restricted_to(event: ScenarioEvent, names: set[str]) -> ScenarioEvent | None:
     """Drops nodes outside `names` from `event`. Returns None if the event acts on such a node."""
     arguments = dict(event.arguments)
-    members = {*NAMES, *(f"{each}2" for each in NAMES)}
+    members = {*NAMES, *(f"{member}2" for member in NAMES)}
     for name in ("node", "source", "target"):
         value = arguments.get(name)
         if isinstance(value, str) and value in members - names:
             return None
         if isinstance(value, list):
-            arguments[name] = [each for each in value if each in names]
+            arguments[name] = [node for node in value if node in names]
     if "groups" in arguments:
-        groups = [[each for each in group if each in names] for group in arguments["groups"]]
+        groups = [[node for node in group if node in names] for group in arguments["groups"]]
         arguments["groups"] = [group for group in groups if group]
     if "to" in arguments:
-        arguments["to"] = [each for each in arguments["to"] if each in names]
+        arguments["to"] = [node for node in arguments["to"] if node in names]
     return replace(event, arguments=arguments)
 
 
@@ -325,20 +325,20 @@ def _without_dangling(events: Sequence[ScenarioEvent]) -> tuple[ScenarioEvent, .
     """Removes the scenario events that refer to a deleted event, and clears unused event IDs."""
     left = list(events)
     while True:
-        ids = {each.id for each in left if each.id}
+        ids = {event.id for event in left if event.id}
         kept = [
-            each
-            for each in left
-            if (not each.after or each.after in ids)
-            and each.arguments.get("again", each.id) in {*ids, each.id}
+            event
+            for event in left
+            if (not event.after or event.after in ids)
+            and event.arguments.get("again", event.id) in {*ids, event.id}
         ]
         if len(kept) == len(left):
             break
         left = kept
     used = {
-        reference for each in left for reference in (each.after, each.arguments.get("again", ""))
+        reference for event in left for reference in (event.after, event.arguments.get("again", ""))
     }
-    return tuple(replace(each, id=each.id if each.id in used else "") for each in left)
+    return tuple(replace(event, id=event.id if event.id in used else "") for event in left)
 
 
 def _members(scenario: Scenario) -> tuple[int, int]:

@@ -37,7 +37,8 @@ def to_toml(scenario: Scenario, comment: str = "") -> str:
         "timing", {name: now for name, (now, default) in timing.items() if now != default}
     )
     lines += _table(
-        "network", _non_default(scenario.conditions, _IDEAL, [each.name for each in fields(_IDEAL)])
+        "network",
+        _non_default(scenario.conditions, _IDEAL, [field.name for field in fields(_IDEAL)]),
     )
     lines += _table("byzantine", scenario.byzantine)
     lines += _table("drift_ppm", scenario.drift_ppm)
@@ -51,8 +52,8 @@ def to_toml(scenario: Scenario, comment: str = "") -> str:
     return "\n".join(lines) + "\n"
 
 
-def _non_default(one: object, default: object, names: list[str]) -> dict[str, Any]:
-    values = {name: getattr(one, name) for name in names}
+def _non_default(settings: object, default: object, names: list[str]) -> dict[str, Any]:
+    values = {name: getattr(settings, name) for name in names}
     return {name: value for name, value in values.items() if value != getattr(default, name)}
 
 
@@ -96,7 +97,9 @@ def _value(value: Any) -> str:
         case list() | tuple():
             return f"[{', '.join(map(_value, value))}]"
         case dict():
-            return f"{{ {', '.join(f'{key} = {_value(each)}' for key, each in value.items())} }}"
+            return (
+                f"{{ {', '.join(f'{key} = {_value(setting)}' for key, setting in value.items())} }}"
+            )
         case _:
             raise AssertionError(f"cannot write {value!r} as TOML")
 
@@ -104,6 +107,7 @@ def _value(value: Any) -> str:
 def _string(text: str) -> str:
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
     escaped = "".join(
-        each if each.isprintable() else f"\\u{ord(each):04x}" for each in escaped[:1_000]
+        character if character.isprintable() else f"\\u{ord(character):04x}"
+        for character in escaped[:1_000]
     )
     return f'"{escaped}"'

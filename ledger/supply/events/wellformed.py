@@ -77,11 +77,11 @@ def check_capture(action: SupplyCapture, field: str) -> None:
 def check_totals(totals: Totals, field: str) -> None:
     """Raises `InvalidMessage` if a list of amounts has unsorted or repeated units, or if an amount
     has trailing zeros after the decimal point."""
-    units = [each.unit for each in totals]
+    units = [total.unit for total in totals]
     if units != sorted(set(units)):
         raise InvalidMessage("action.not_in_order", field, "units are unsorted or repeated")
-    for index, each in enumerate(totals):
-        _check_amount(each, f"{field}[{index}]")
+    for index, total in enumerate(totals):
+        _check_amount(total, f"{field}[{index}]")
 
 
 def _check_amount(amount: Amount, field: str) -> None:
@@ -182,7 +182,7 @@ def _check_item(item: str, field: str) -> None:
 
 
 def _check_quantities(quantities: ClassQuantities, field: str) -> None:
-    classes = [each.item_class for each in quantities]
+    classes = [quantity.item_class for quantity in quantities]
     if classes != sorted(set(classes)):
         raise InvalidMessage("action.not_in_order", field, "the lots are unsorted or repeated")
     for index, quantity in enumerate(quantities):

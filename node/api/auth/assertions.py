@@ -260,7 +260,7 @@ def _unverified(assertion: str) -> dict[str, Any]:
 
 def _check_audience(audience: Any, audiences: Collection[str]) -> None:
     named = audience if isinstance(audience, list) else [audience]
-    if not any(isinstance(each, str) and each in audiences for each in named):
+    if not any(isinstance(audience, str) and audience in audiences for audience in named):
         raise oauth_error(
             "audience",
             "the assertion is for another audience",

@@ -106,7 +106,7 @@ async def _sign_in_app(api: ApiState, apps: AppConnections, form: dict[str, str]
         raise oauth_error("grant", detail, "ask the patient to connect again", "invalid_grant")
     connection, approval, refresh_token = redeemed
     requested = form.get("scope", "").split()
-    names = [each for each in approval.scopes if each in requested] or approval.scopes
+    names = [scope for scope in approval.scopes if scope in requested] or approval.scopes
     # Charged to the person, so that one user cannot exhaust the limits of an app's other users.
     party, app = party_of(person, api.backend.me), grantee_of(approval.consent)
     token = api.tokens.issue(party, app, connection, frozenset(patient_scopes(names)), api.clock())
@@ -193,7 +193,7 @@ def _known_principal(api: ApiState, principal: bytes) -> KnownPrincipal | None:
     registered: tuple[RegisteredKey, ...] = ()
     is_own = entry.organization == api.backend.me and entry.kind in REGISTRABLE_KINDS
     if is_own and api.registered is not None:
-        registered = tuple(it for it in api.registered.of(principal) if it.term == entry.term)
+        registered = tuple(key for key in api.registered.of(principal) if key.term == entry.term)
     return KnownPrincipal(
         principal,
         entry.kind,

@@ -95,13 +95,13 @@ class FhirNeed:
         if not self.permissions:
             return bool(scopes)
         return all(
-            any(each.covers(letter, wanted) for each in scopes) for letter in self.permissions
+            any(scope.covers(letter, wanted) for scope in scopes) for letter in self.permissions
         )
 
     def scope_names(self, resource_type: str | None) -> list[str]:
         """Returns the names of FHIR scopes that would each let a caller use the route: one for all
         resource types and, if the type is known, one for that type."""
         kind = resource_type or self.resource_type
-        word = next(each for each, letters in _V1.items() if set(self.permissions) <= set(letters))
+        word = next(name for name, letters in _V1.items() if set(self.permissions) <= set(letters))
         names = [f"system/{ANY_TYPE}.{LETTERS if word == '*' else word}"]
         return names if kind is None else [*names, f"system/{kind}.{self.permissions}"]

@@ -85,7 +85,7 @@ def read_key_set(raw: bytes) -> tuple[RegisteredKey, ...]:
     term = document.get("term", 0)
     if type(term) is not int or term < 0:
         raise InvalidMessage("jwks.term", "term", "expected the term from `medlock principal show`")
-    keys = tuple(_key(each, term, f"keys[{index}]") for index, each in enumerate(listed))
+    keys = tuple(_key(jwk, term, f"keys[{index}]") for index, jwk in enumerate(listed))
     for index, key in enumerate(keys):
         if any(key.kid == other.kid for other in keys[:index]):
             raise InvalidMessage("jwks.kid", f"keys[{index}].kid", "two keys have the same kid")
@@ -136,7 +136,7 @@ class RegisteredKeys:
                 return []
             if self._folder.stat().st_mode & _WRITABLE_BY_OTHERS:
                 raise InvalidRegisteredKeys(f"{self._folder} is writable by other users")
-            paths = sorted(each for each in self._folder.iterdir() if each.name[0] != ".")
+            paths = sorted(path for path in self._folder.iterdir() if path.name[0] != ".")
         except OSError as error:
             raise InvalidRegisteredKeys(f"{self._folder}: {error.strerror}") from None
         if len(paths) > KEY_SETS_MAX:

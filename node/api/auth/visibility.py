@@ -158,7 +158,7 @@ async def check_key(call: Call, key: bytes) -> None:
     exists."""
     if call.may(Scope.LEDGER_READ) or key.startswith(_COMMON):
         return
-    prefix = next((each for each in _BY_PATIENT if key.startswith(each)), None)
+    prefix = next((prefix for prefix in _BY_PATIENT if key.startswith(prefix)), None)
     if prefix is None or not await may_see(call, key[len(prefix) :][:OWNER_BYTES]):
         raise Problem(
             403,

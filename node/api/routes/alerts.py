@@ -213,8 +213,10 @@ def _goods_alerts(
         details = [_Details(rejection.kind, None, rejection.subjects)]
     else:
         details = []
-    for each in details:
-        yield GoodsAlert(each.kind, result.code, each.subject, each.things, body.sender, member)
+    for detail in details:
+        yield GoodsAlert(
+            detail.kind, result.code, detail.subject, detail.things, body.sender, member
+        )
 
 
 def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[bytes, ...]:

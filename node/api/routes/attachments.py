@@ -145,7 +145,9 @@ async def get_attachment(call: Call) -> web.StreamResponse:
 async def _may_download(call: Call, digest: bytes) -> bool:
     """Returns whether the attachment belongs to what the query names, and the caller sees that."""
     if record := call.arguments["record"]:
-        content = await read_state(call, lambda it: _content(it, record, call.arguments["version"]))
+        content = await read_state(
+            call, lambda state: _content(state, record, call.arguments["version"])
+        )
         return (
             content is not None
             and content.ciphertext == digest
@@ -153,10 +155,12 @@ async def _may_download(call: Call, digest: bytes) -> bool:
         )
     if key := call.arguments["key"]:
         owner, category, _, _ = name = _KEY_NAME.unpack(key)
-        copies = await read_state(call, lambda it: _seals(it, name, call.authenticated.principal))
+        copies = await read_state(
+            call, lambda state: _seals(state, name, call.authenticated.principal)
+        )
         return digest in copies and await may_see(call, owner, category=category)
     if patient := call.arguments["patient"]:
-        note = await read_state(call, lambda it: NOTE.get(decoded(it), patient, digest))
+        note = await read_state(call, lambda state: NOTE.get(decoded(state), patient, digest))
         return note is not None and await is_or_acts_for(call, patient)
     return False
 
@@ -171,7 +175,7 @@ def _seals(state: StateReader, name: tuple[bytes, bytes, bytes, int], reader: by
     epoch = patient_queries.epoch(state, *name)
     hashes = [] if epoch is None else [epoch.seals]
     if (grant := KEY_GRANT.get(decoded(state), *name, reader)) is not None:
-        hashes += [each.sealed for each in grant.shares]
+        hashes += [share.sealed for share in grant.shares]
         if grant.sealed is not None:
             hashes.append(grant.sealed)
     return hashes

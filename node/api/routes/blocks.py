@@ -57,7 +57,7 @@ async def list_blocks(call: Call) -> Page[BlockSummary]:
         else:
             headers = store.headers(start or 0, limit + 1)
         following = headers[limit].height if len(headers) > limit else None
-        return Page(tuple(_summary(store, each) for each in headers[:limit]), following)
+        return Page(tuple(_summary(store, header) for header in headers[:limit]), following)
 
     return await call.backend.in_thread(read)
 
@@ -196,8 +196,8 @@ def _block(store: Store, wanted: int | bytes | None) -> BlockDetails | None:
         return None
     header, signed = block.header, map(SIGNED.decode, block.transactions)
     transactions = tuple(
-        BlockTransaction(each.id, result, each)
-        for each, result in zip(signed, store.results(height) or (), strict=True)
+        BlockTransaction(transaction.id, result, transaction)
+        for transaction, result in zip(signed, store.results(height) or (), strict=True)
     )
     changes = header.next_validators_hash != header.validators_hash
     validators = store.validators_at(height + 1) if changes else None
@@ -206,12 +206,12 @@ def _block(store: Store, wanted: int | bytes | None) -> BlockDetails | None:
 
 def _summary(store: Store, header: Header) -> BlockSummary:
     certificate, results = store.certificate(header.height), store.results(header.height) or ()
-    rejected = Counter(each.code for each in results if not each.ok)
+    rejected = Counter(result.code for result in results if not result.ok)
     return BlockSummary(
         header.hash,
         header,
         None if certificate is None else certificate.view,
         () if certificate is None else certificate.signers,
         len(results),
-        tuple(RejectionCount(*each) for each in rejected.most_common()),
+        tuple(RejectionCount(*counted) for counted in rejected.most_common()),
     )

@@ -104,7 +104,7 @@ async def list_accesses(call: Call) -> Page[ListedAccess]:
 @ROUTES.get(endpoints.RECORD_DECISION, PATIENT_DATA, RECORD_ID, *_READER)
 async def explain_record_decision(call: Call) -> ExplainedDecision:
     """Explains whether someone may read a record now."""
-    found = await read_state(call, lambda it: target_of(decoded(it), call.arguments["id"]))
+    found = await read_state(call, lambda state: target_of(decoded(state), call.arguments["id"]))
     if found is None or not await _may_ask(call, found):
         raise not_found("record", "path.id")
     return await _decide(call, found)
@@ -113,7 +113,7 @@ async def explain_record_decision(call: Call) -> ExplainedDecision:
 @ROUTES.get(endpoints.CATEGORY_DECISION, PATIENT_DATA, *CATEGORY_KEY, *_READER)
 async def explain_category_decision(call: Call) -> ExplainedDecision:
     """Explains whether someone may currently read all of an author's records in a category."""
-    owner, category, author = (call.arguments[each.name] for each in CATEGORY_KEY)
+    owner, category, author = (call.arguments[parameter.name] for parameter in CATEGORY_KEY)
     target = Target(owner, category, author, None, None)
     if not await _may_ask(call, target):
         raise not_found("owner", "path.owner")
@@ -128,8 +128,14 @@ def exemptions_of(
     view = decoded(state)
     winning = overriding(view, consent, entry, state.header.timestamp_ms)
     return (
-        *(ExplainedExemption(each, EXEMPTIONS[each]) for each in exemptions(view, consent, entry)),
-        *(ExplainedExemption("permission", EXEMPTIONS["permission"], each) for each in winning),
+        *(
+            ExplainedExemption(exemption, EXEMPTIONS[exemption])
+            for exemption in exemptions(view, consent, entry)
+        ),
+        *(
+            ExplainedExemption("permission", EXEMPTIONS["permission"], permission)
+            for permission in winning
+        ),
     )
 
 
@@ -200,13 +206,21 @@ async def _decide(call: Call, target: Target) -> ExplainedDecision:
         view, at_ms = decoded(state), call.next_block_ms(state)
         entry = queries.principal(view, reader)
         member = None if entry is None or entry.kind in PROXY_KINDS else entry.organization
-        it = decide(view, Actor(reader, member), target, call.arguments["purpose"], at_ms)
+        decision = decide(view, Actor(reader, member), target, call.arguments["purpose"], at_ms)
         is_waiting = (
-            it.why == "nothing_permits"
+            decision.why == "nothing_permits"
             and member is None
             and acts_for(view, reader, target.patient, at_ms, "read", target.category)
         )
-        text = _WAITING if is_waiting else WHY[it.why]
-        return ExplainedDecision(at_ms, it.permit, it.basis, it.cited, it.why, text, it.considered)
+        text = _WAITING if is_waiting else WHY[decision.why]
+        return ExplainedDecision(
+            at_ms,
+            decision.permit,
+            decision.basis,
+            decision.cited,
+            decision.why,
+            text,
+            decision.considered,
+        )
 
     return await read_state(call, read)

@@ -51,9 +51,16 @@ async def list_organizations(call: Call) -> OrganizationList:
 
     def read(state: StateReader) -> Iterator[OrganizationSummary]:
         view = decoded(state)
-        for it in queries.organizations(state):
-            owner, acting = organization_owner(it.id), acting_for(view, it.id)
-            yield OrganizationSummary(it.id, owner, it.name, it.role, acting != it.id, acting)
+        for organization in queries.organizations(state):
+            owner, acting = organization_owner(organization.id), acting_for(view, organization.id)
+            yield OrganizationSummary(
+                organization.id,
+                owner,
+                organization.name,
+                organization.role,
+                acting != organization.id,
+                acting,
+            )
 
     return OrganizationList(await read_state(call, lambda state: tuple(read(state))))
 
@@ -84,11 +91,11 @@ async def list_staff(call: Call) -> Page[StaffMember]:
     def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[Any, ...]]:
         ids = queries.staff_of(state, member, limit, after)
         view = decoded(state)
-        found = [(each, queries.principal(view, each)) for each in ids]
+        found = [(principal, queries.principal(view, principal)) for principal in ids]
         return [
-            (each, it.kind, it.leased, is_blocked(view, it), it.purposes)
-            for each, it in found
-            if it
+            (principal, entry.kind, entry.leased, is_blocked(view, entry), entry.purposes)
+            for principal, entry in found
+            if entry
         ]
 
     return await read_page(call, rows, StaffMember)

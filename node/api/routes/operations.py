@@ -149,16 +149,20 @@ async def get_activity(call: Call) -> Activity:
 async def list_evidence(call: Call) -> EvidenceList:
     """Lists the evidence of equivocation: pairs of conflicting votes signed by one member."""
     genesis_hash = call.backend.genesis.hash
-    return EvidenceList(tuple(_evidence(it, genesis_hash) for it in call.backend.list_evidence()))
+    return EvidenceList(
+        tuple(_evidence(verified, genesis_hash) for verified in call.backend.list_evidence())
+    )
 
 
 def _evidence(verified: VerifiedEvidence, genesis_hash: bytes) -> Equivocation:
     first = verified.evidence.first
     votes = tuple(
         ConflictingVote(
-            it.message.block_hash, signing_payload(it.message, genesis_hash), it.signature
+            signed.message.block_hash,
+            signing_payload(signed.message, genesis_hash),
+            signed.signature,
         )
-        for it in (first, verified.evidence.second)
+        for signed in (first, verified.evidence.second)
     )
     message = first.message
     kind = str(message.__struct_config__.tag)

@@ -99,7 +99,9 @@ async def list_holds(call: Call) -> Page[Any]:
 
     def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[Any, ...]]:
         merged = sorted(person_of(decoded(state), owner).merged(owner))
-        return [row for each in merged for row in HOLD.page(state, each, limit, after)][:limit]
+        return [row for merged_id in merged for row in HOLD.page(state, merged_id, limit, after)][
+            :limit
+        ]
 
     return await read_page(call, rows, endpoints.HOLDS.item)
 
@@ -150,7 +152,8 @@ async def list_care_plans(call: Call) -> Page[Any]:
     return await read_page(
         call,
         lambda state, *page: [
-            (plan, _plan_now(call, state, it)) for plan, it in CARE_PLAN.page(state, owner, *page)
+            (plan, _plan_now(call, state, entry))
+            for plan, entry in CARE_PLAN.page(state, owner, *page)
         ],
         endpoints.CARE_PLANS.item,
         (lambda row: organization_owner(row[1].organization) == author) if author else None,
@@ -177,8 +180,8 @@ async def list_plan_versions(call: Call) -> Page[CarePlanEntry]:
     found = await read_state(
         call,
         lambda state: [
-            _plan_now(call, state, each)
-            for each in patient_queries.care_plan_versions(state, plan, limit + 1, after)
+            _plan_now(call, state, version)
+            for version in patient_queries.care_plan_versions(state, plan, limit + 1, after)
         ],
     )
     return to_page(found, limit, lambda entry: entry.version)
@@ -205,7 +208,7 @@ async def list_erasures(call: Call) -> Page[ListedErasure]:
         view, now_ms = ScannedState(state), call.next_block_ms(state)
         parts = erasure_parts(state, owner, limit, after)
         requests = {entry.request for _, entry in parts}
-        complete = {each: is_erasure_complete(state, each, owner) for each in requests}
+        complete = {request: is_erasure_complete(state, request, owner) for request in requests}
         return [
             (
                 part,
@@ -244,22 +247,22 @@ def linked_ids(state: EntryReader, owner: bytes, at_ms: int) -> Iterator[LinkedI
     """Yields the other IDs that `owner` covers at `at_ms`, and the card that it is joined to."""
     person = person_of(state, owner)
     card = () if (own := person.join(owner)) is None else (own.other,)
-    for each in (*person.covered(owner)[1:], *card):
-        right, join = person.authority(owner, each), person.join(each)
+    for linked_id in (*person.covered(owner)[1:], *card):
+        right, join = person.authority(owner, linked_id), person.join(linked_id)
         status: LinkStatus = "other_card"
         if right is not None and right.from_ms <= at_ms:
             status = "governed"
-        elif right is not None or each in person.merged(owner):
+        elif right is not None or linked_id in person.merged(owner):
             status = "waiting"
         elif join is not None and join.other == owner:
             status = "lapsed"
         yield LinkedId(
-            each,
-            check_registered(state, each, "owner").organization,
+            linked_id,
+            check_registered(state, linked_id, "owner").organization,
             status,
             right.others_ms if right and right.from_ms <= at_ms < right.others_ms else None,
-            owner in revokers(state, each, at_ms),
-            tuple(Counterpart(*pair) for pair in category_pairs(state, owner, each).items()),
+            owner in revokers(state, linked_id, at_ms),
+            tuple(Counterpart(*pair) for pair in category_pairs(state, owner, linked_id).items()),
         )
 
 
@@ -292,7 +295,7 @@ async def get_identity_change(call: Call) -> ListedChange:
     found = await read_state(call, lambda state: IDENTITY_CHANGE.get(decoded(state), change))
     entry = or_404(found, "change", "path.id")
     # Try the caller's own ID first, because it is the only one that needs no quorum.
-    for patient in sorted(entry.patients, key=lambda it: it != call.authenticated.principal):
+    for patient in sorted(entry.patients, key=lambda named: named != call.authenticated.principal):
         is_proposer = entry.proposer.principal == call.authenticated.principal
         if is_proposer or await _may_see_changes(call, patient):
             return ListedChange(change, entry)

@@ -114,7 +114,7 @@ async def list_open_disputes(call: Call) -> Page[ListedAccess]:
 
     def rows(state: StateReader, *arguments: Any) -> list[tuple[bytes, ListedAccess]]:
         found = task_queries.disputes_open(state, *arguments)
-        return [(each.cursor, listed_access(state, each.access, each.entry)) for each in found]
+        return [(row.cursor, listed_access(state, row.access, row.entry)) for row in found]
 
     return await _task_page(call, rows, lambda item: item)
 

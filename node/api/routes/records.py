@@ -112,7 +112,9 @@ async def get_record(call: Call) -> ListedRecord:
 async def list_versions(call: Call) -> Page[RecordEntry]:
     """Lists the versions of a record, oldest first."""
     record, limit, after = (call.arguments[name] for name in ("id", "limit", "after"))
-    found = await read_state(call, lambda it: queries.record_versions(it, record, limit + 1, after))
+    found = await read_state(
+        call, lambda state: queries.record_versions(state, record, limit + 1, after)
+    )
     if not await _may_see_versions(call, record, *found) or (not found and after == 0):
         raise not_found("record", "path.id")
     return to_page(found, limit, lambda entry: entry.version)
@@ -139,7 +141,7 @@ async def list_categories(call: Call) -> Page[ListedCategory]:
 )
 async def get_category(call: Call) -> ListedCategory:
     """Returns the ledger entry for one epoch of a category key, by default the current epoch."""
-    owner, category, author = (call.arguments[each.name] for each in CATEGORY_KEY)
+    owner, category, author = (call.arguments[parameter.name] for parameter in CATEGORY_KEY)
     epoch: int | None = call.arguments["epoch"]
 
     def read(state: StateReader) -> CategoryEntry | None:
@@ -164,7 +166,7 @@ async def list_key_grants(call: Call) -> Page[ListedKeyGrant]:
         found = patient_queries.key_grants_of(
             state, owner, limit, after and owner + after, category
         )
-        return [(key_grant_cursor(owner, each)[len(owner) :], each) for each in found]
+        return [(key_grant_cursor(owner, grant)[len(owner) :], grant) for grant in found]
 
     return await read_page(call, rows, lambda _, grant: ListedKeyGrant(*grant))
 
@@ -196,7 +198,9 @@ async def _may_see_versions(call: Call, record: bytes, *versions: RecordEntry) -
 
 
 def _category_of(*versions: RecordEntry) -> bytes | None:
-    return next((each.content.category for each in versions if each.content is not None), None)
+    return next(
+        (version.content.category for version in versions if version.content is not None), None
+    )
 
 
 async def _with_content(call: Call, page: Page[RecordPreview]) -> Page[RecordPreview]:
@@ -204,9 +208,9 @@ async def _with_content(call: Call, page: Page[RecordPreview]) -> Page[RecordPre
     if the request asks for it and the record is small, the whole ciphertext."""
     backend, content = call.backend, call.arguments["content"]
     hashes = {
-        each.id: each.entry.content.ciphertext
-        for each in page.items
-        if each.entry.content is not None and not each.erased
+        record.id: record.entry.content.ciphertext
+        for record in page.items
+        if record.entry.content is not None and not record.erased
     }
     await backend.obtain(list(hashes.values()), required=False)
 

@@ -149,7 +149,7 @@ async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
     """Converts the ledger's rejection of the transaction `raw` to a `Problem`, and adds what the
     error code cannot say: when a rate-limited action is possible again."""
     problem = problems.of(error)
-    rate = next((each for each in RATES if each.code == error.code), None)
+    rate = next((rate for rate in RATES if rate.code == error.code), None)
 
     def member(state: StateSnapshot) -> str:
         """Returns the organization of the transaction's sender, who may differ from the caller."""

@@ -72,8 +72,8 @@ def _is_local(call: Call) -> bool:
         api.public_url is None
         and not api.trusted_proxies
         # With DNS rebinding, another site's page connects from this machine under its own name.
-        and all(_LOOPBACK.fullmatch(each or "") for each in (request.remote, request.host))
-        and not any(each in request.headers for each in _FROM_ELSEWHERE)
+        and all(_LOOPBACK.fullmatch(address or "") for address in (request.remote, request.host))
+        and not any(header in request.headers for header in _FROM_ELSEWHERE)
         and request.headers.get("Sec-Fetch-Site", "same-origin") == "same-origin"
     )
 

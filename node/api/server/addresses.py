@@ -65,8 +65,8 @@ def forwarded_party(received: bytes, proxy: str, trusted: Sequence[Network]) -> 
     for name, value in _FORWARDING.findall(head.decode("latin-1").lower()):
         hops = value.split(",")
         if name == "forwarded":
-            hops = [found[1] if (found := _FOR.search(each)) else "" for each in hops]
-        lists.setdefault(name, []).extend(_strip_port(each.strip()) for each in hops)
+            hops = [found[1] if (found := _FOR.search(hop)) else "" for hop in hops]
+        lists.setdefault(name, []).extend(_strip_port(hop.strip()) for hop in hops)
     return _source_behind(proxy, lists.values(), trusted)
 
 
@@ -97,9 +97,9 @@ def _lists(request: web.Request) -> Iterator[Sequence[str]]:
     """Yields the client and proxy addresses in each of the headers `Forwarded` (RFC 7239) and
     `X-Forwarded-For` that is present, as one list per header."""
     if "Forwarded" in request.headers:
-        yield [_strip_port(each.get("for", "")) for each in request.forwarded]
+        yield [_strip_port(hop.get("for", "")) for hop in request.forwarded]
     if sources := request.headers.getall("X-Forwarded-For", []):
-        yield [_strip_port(each.strip()) for each in ",".join(sources).split(",")]
+        yield [_strip_port(hop.strip()) for hop in ",".join(sources).split(",")]
 
 
 def _strip_port(node: str) -> str:

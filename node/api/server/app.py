@@ -108,7 +108,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
         ApiMetrics(backend.registry),
         registered=registered,
         public_url=public_url,
-        trusted_proxies=[ip_network(each) for each in trusted_proxies],
+        trusted_proxies=[ip_network(proxy) for proxy in trusted_proxies],
         cors_origins=frozenset(cors_origins),
         web_app_url=web_app_url,
         demo_path=demo_path,

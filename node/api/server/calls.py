@@ -306,9 +306,9 @@ class Call:
     def wants_msgpack(self) -> bool:
         accepted = self.request.headers.getall("Accept", [])
         return any(
-            each.partition(";")[0].strip().lower() == MSGPACK
+            media_type.partition(";")[0].strip().lower() == MSGPACK
             for line in accepted
-            for each in line.split(",")
+            for media_type in line.split(",")
         )
 
     def reply(self, document: object, status: int = 200) -> web.Response:

@@ -275,7 +275,7 @@ class ConnectionLimiter:
     def _admit(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
         """Starts serving a few queued connections in the task group `tasks`, preferring clients
         that rarely connect. Returns the tasks of the anonymous connections evicted to make room."""
-        self._queued.sort(key=lambda each: self._rank(each[0]))
+        self._queued.sort(key=lambda queued: self._rank(queued[0]))
         count = min(_ADMITTED_AT_ONCE, max(1, self._anonymous_max // 16))
         first, self._queued = self._queued[:count], self._queued[count:]
         ending: list[asyncio.Task[None]] = []

@@ -102,18 +102,20 @@ def _operation(route: Route, schemas: dict[str, Any]) -> dict[str, Any]:
         "operationId": route.name,
         "summary": route.summary,
         "security": [{_SECURITY: [scope]} for scope in sorted(route.access.scope_names())],
-        "responses": {str(each.status): _response(each, schemas) for each in route.responses}
+        "responses": {
+            str(response.status): _response(response, schemas) for response in route.responses
+        }
         | {
             str(status): _problem(status, fhir=route.interface == "fhir")
             for status in _problems_of(route)
         },
     }
-    also = [f"{route.method} {each}" for each in route.aliases] + ["HEAD"] * route.head
+    also = [f"{route.method} {alias}" for alias in route.aliases] + ["HEAD"] * route.head
     description = f"Also available as {', '.join(also)}" if also else route.description
     if description:
         operation["description"] = description
     if route.parameters:
-        operation["parameters"] = [_parameter(each) for each in route.parameters]
+        operation["parameters"] = [_parameter(parameter) for parameter in route.parameters]
     if route.body:
         operation["requestBody"] = {"required": True, "content": _content(route.body, schemas)}
     return operation
@@ -125,7 +127,7 @@ def _problems_of(route: Route) -> list[int]:
         statuses |= {401, 403}
     if route.body:
         statuses |= {408, 413, 415}
-    return sorted(statuses - {each.status for each in route.responses})
+    return sorted(statuses - {response.status for response in route.responses})
 
 
 def _response(response: ResponseSpec, schemas: dict[str, Any]) -> dict[str, Any]:
@@ -140,7 +142,7 @@ def _problem(status: int, *, fhir: bool) -> dict[str, Any]:
 
 
 def _content(media: Sequence[Media], schemas: dict[str, Any]) -> dict[str, Any]:
-    return {each.media_type: {"schema": _schema(each.schema or {}, schemas)} for each in media}
+    return {body.media_type: {"schema": _schema(body.schema or {}, schemas)} for body in media}
 
 
 def _schema(declared: Any, schemas: dict[str, Any]) -> dict[str, Any]:
@@ -173,7 +175,11 @@ def reference_page(document: dict[str, Any]) -> bytes:
 def _operations_html(document: dict[str, Any]) -> Iterator[str]:
     for path, operations in document["paths"].items():
         for method, operation in operations.items():
-            scopes = [scope for each in operation["security"] for scope in each.get("smart", ())]
+            scopes = [
+                scope
+                for requirement in operation["security"]
+                for scope in requirement.get("smart", ())
+            ]
             allowed = " or ".join(scopes) if scopes else "anyone"
             yield f'<h2><span class="m">{method.upper()}</span> <span class="p">'
             yield f"{escape(path)}</span></h2><p>{escape(operation['summary'])}</p>"
@@ -185,9 +191,9 @@ def _operations_html(document: dict[str, Any]) -> Iterator[str]:
 def _parameters_html(parameters: list[dict[str, Any]]) -> Iterator[str]:
     if parameters:
         yield "<table><tr><th>Parameter<th>In<th>Meaning</tr>"
-        for each in parameters:
-            name, meaning = escape(each["name"]), escape(each["description"])
-            yield f"<tr><td><code>{name}</code><td>{escape(each['in'])}<td>{meaning}</tr>"
+        for parameter in parameters:
+            name, meaning = escape(parameter["name"]), escape(parameter["description"])
+            yield f"<tr><td><code>{name}</code><td>{escape(parameter['in'])}<td>{meaning}</tr>"
         yield "</table>"
 
 

@@ -36,7 +36,7 @@ async def read_state[T](call: Call, query: Callable[[StateSnapshot], T]) -> T:
 
 def product_names(state: StateReader, response: object) -> dict[str, str]:
     """Returns the name of each product that has an item or lot in `response`, by GTIN."""
-    gtins = {each.decode() for each in _GTIN.findall(msgspec.json.encode(response))}
+    gtins = {gtin.decode() for gtin in _GTIN.findall(msgspec.json.encode(response))}
     found = {gtin: product(state, gtin) for gtin in sorted(gtins)}
     return {gtin: entry.name for gtin, entry in found.items() if entry and entry.name}
 

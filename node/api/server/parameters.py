@@ -93,10 +93,10 @@ def read(
 ) -> dict[str, Any]:
     """Returns the values of a request's `declared` parameters by name. With `whole_query`, a query
     parameter that is not declared is an error."""
-    known = {each.name for each in declared if each.location == "query"}
+    known = {parameter.name for parameter in declared if parameter.location == "query"}
     if whole_query and not known.issuperset(request.query):
         raise _invalid("query", "this route has no such parameter", "unknown_parameter")
-    return {each.name: _read(each, request) for each in declared}
+    return {parameter.name: _read(parameter, request) for parameter in declared}
 
 
 def _read(parameter: Parameter, request: web.Request) -> Any:

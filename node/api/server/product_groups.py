@@ -50,10 +50,10 @@ class ProductGroups:
         if self._height is None:
             return None
         changed = set[bytes]()
-        for each in range(self._height + 1, height + 1):
-            if (keys := self._store.written_keys(each)) is None:
+        for new_height in range(self._height + 1, height + 1):
+            if (keys := self._store.written_keys(new_height)) is None:
                 return None
-            changed.update([it for it in keys if it.startswith(PRODUCT.prefix)])
+            changed.update([key for key in keys if key.startswith(PRODUCT.prefix)])
         return changed
 
     def _assign(self, gtin: str, group: str) -> None:

@@ -87,7 +87,7 @@ class Route:
     @property
     def pattern(self) -> str:
         """The path in the syntax of aiohttp's router."""
-        takes_rest = any(each.has_slashes for each in self.parameters)
+        takes_rest = any(parameter.has_slashes for parameter in self.parameters)
         return self.path.removesuffix("}") + ":.*}" if takes_rest else self.path
 
 
@@ -140,7 +140,9 @@ class Router(list[Route]):
 
         def register(respond: Respond) -> Respond:
             name = re.sub("_(.)", lambda letter: letter[1].upper(), respond.__name__)
-            paragraphs = (" ".join(it.split()) for it in (respond.__doc__ or "").split("\n\n"))
+            paragraphs = (
+                " ".join(paragraph.split()) for paragraph in (respond.__doc__ or "").split("\n\n")
+            )
             summary = next(paragraphs).removesuffix(".")
             route = Route(method, path, name, summary, respond, access, responses, parameters)
             self.append(replace(route, description="\n\n".join(paragraphs), **options))
@@ -186,7 +188,9 @@ def check_table(routes: Sequence[Route]) -> None:
             raise InvalidRouteError(f"{label} needs a valid method, a response and a summary")
         if (route.method, route.path) in seen or route.name in names:
             raise InvalidRouteError(f"{label} is declared twice")
-        declared = {each.name for each in route.parameters if each.location == "path"}
+        declared = {
+            parameter.name for parameter in route.parameters if parameter.location == "path"
+        }
         if declared != set(re.findall(r"\{(\w+)\}", route.path)):
             raise InvalidRouteError(f"{label} does not declare its path parameters")
         seen.add((route.method, route.path))
