@@ -280,7 +280,7 @@ def _find_wallet(
         return Path(named)
     known = ""
     if testnet is not None:
-        names = sorted(each.stem for each in testnet.wallets.glob("*.wallet"))
+        names = sorted(wallet_file.stem for wallet_file in testnet.wallets.glob("*.wallet"))
         known = f"; the demo wallets are {', '.join(names)}"
     elif directory is not None:
         known = f"; the wallets in {directory.path} are {' and '.join(OWN_WALLETS)}"

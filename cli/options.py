@@ -152,13 +152,13 @@ def entry_document(listed: Any, /, **fields: object) -> dict[str, Any]:
 
 def format_purposes(purposes: Iterable[Purpose], *, deny: bool = False) -> str:
     unnamed = "any purpose" if deny else "any purpose except research"
-    return ", ".join(f"{PURPOSES[each]} ({each})" for each in purposes) or unnamed
+    return ", ".join(f"{PURPOSES[purpose]} ({purpose})" for purpose in purposes) or unnamed
 
 
 async def format_categories(
     categories: Sequence[bytes], patient: bytes, session: Session, *, permits: bool = False
 ) -> str:
-    names = [await session.category_name(patient, each) for each in categories]
+    names = [await session.category_name(patient, category) for category in categories]
     return ", ".join(names) or ("all but restricted" if permits else "every category")
 
 

@@ -79,7 +79,7 @@ def table(
     """Formats left-aligned columns. Returns `empty`, if given, when there are no rows."""
     if empty is not None and not rows:
         return empty
-    cells = [[_sanitize(str(each), keep="") for each in row] for row in (titles, *rows)]
+    cells = [[_sanitize(str(cell), keep="") for cell in row] for row in (titles, *rows)]
     widths = [max(len(row[column]) for row in cells) for column in range(len(titles))]
     return "\n".join(
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
@@ -215,14 +215,19 @@ def _sanitize(text: str, keep: str = "\n") -> str:
     """
     if text.isprintable():
         return text
-    return "".join(each if each.isprintable() or each in keep else " " for each in text)
+    return "".join(
+        character if character.isprintable() or character in keep else " " for character in text
+    )
 
 
 def _escaped(document: str) -> str:
     """Escapes the control characters that `json.dumps` leaves in a JSON text."""
     if document.isprintable():
         return document
-    return "".join(each if each.isprintable() else json.dumps(each)[1:-1] for each in document)
+    return "".join(
+        character if character.isprintable() else json.dumps(character)[1:-1]
+        for character in document
+    )
 
 
 def _value(value: object) -> str:

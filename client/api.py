@@ -152,7 +152,11 @@ class Client:
         query. None values are omitted, and a name loses its trailing underscore (`from_`).
         """
         url = _url_of(endpoint, path)
-        given = {name.rstrip("_"): _text(it) for name, it in query.items() if it is not None}
+        given = {
+            name.rstrip("_"): _text(argument)
+            for name, argument in query.items()
+            if argument is not None
+        }
         request = Request("GET", url, given, has_proof=endpoint.has_proof)
         return decode(endpoint.response, (await self._transport.call(request)).document())
 
@@ -426,7 +430,7 @@ class Client:
         """Maps each current or former member to the member that now acts for it: itself, its
         successor, or None if it left without one."""
         found = await self.get(endpoints.ORGANIZATIONS)
-        return {each.id: each.acting for each in found.organizations}
+        return {organization.id: organization.acting for organization in found.organizations}
 
     async def organization_id(self, member: str, *, former_too: bool = False) -> bytes:
         """Returns the owner ID of `member`. Raises `UsageError` if it is unknown, or if it is a

@@ -123,7 +123,7 @@ class BuiltTransaction:
     @property
     def hashes(self) -> tuple[bytes, ...]:
         """The hashes of `attachments`, followed by those of the attachments uploaded earlier."""
-        return tuple(each.hash for each in BODY.decode(self.signed.body).attachments)
+        return tuple(attachment.hash for attachment in BODY.decode(self.signed.body).attachments)
 
     @property
     def raw(self) -> bytes:
@@ -398,7 +398,7 @@ class TransactionBuilder:
         keys, member = self.sender.organization_keys, self.sender.organization
         assert member is not None, "only a member's wallet has organization keys"
         sealed = self._attach(seal_handover(keys, self.network.chain_id, member, successor))
-        hashes = tuple(each.public.hash for each in keys)
+        hashes = tuple(key.public.hash for key in keys)
         self._actions.append(HandoverOffer(proposal, hashes, sealed))
 
     def appoint_proxy(

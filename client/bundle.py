@@ -31,8 +31,8 @@ def read_entries(raw: bytes) -> list[tuple[dict[str, Value], dict[str, Value]]]:
     if not isinstance(entries, list) or not entries:
         raise InvalidMessage("bundle.no_entries", "entry", "expected an array of resources")
     found = []
-    for index, each in enumerate(entries):
-        entry, field = _object(each, f"entry[{index}]"), f"entry[{index}].resource"
+    for index, unchecked in enumerate(entries):
+        entry, field = _object(unchecked, f"entry[{index}]"), f"entry[{index}].resource"
         request = _object(entry.get("request", {"method": "POST"}), f"entry[{index}].request")
         if request.get("method") not in ("POST", "PUT"):
             field = f"entry[{index}].request.method"
@@ -59,7 +59,7 @@ def is_privacy_consent(resource: dict[str, Value]) -> bool:
     on the ledger, and are not stored as records. The check ignores the letter case and the system
     of the Consent's codes, because FHIR searches can ignore them too."""
     scopes = (
-        str(each.get("code")).casefold() for _, each in objects_at(resource, ("scope.coding",))
+        str(coding.get("code")).casefold() for _, coding in objects_at(resource, ("scope.coding",))
     )
     return resource.get("resourceType") == "Consent" and "patient-privacy" in scopes
 
@@ -74,15 +74,15 @@ def objects_at(
         if (member := value.get(name)) is None:
             continue
         items = member if isinstance(member, list) else [member]
-        for index, each in enumerate(items):
-            if not isinstance(each, dict):
+        for index, element in enumerate(items):
+            if not isinstance(element, dict):
                 continue
             place = f"{name}[{index}]" if items is member else name
             if rest:
-                for at, inner in objects_at(each, (rest,)):
+                for at, inner in objects_at(element, (rest,)):
                     yield f"{place}.{at}", inner
             else:
-                yield place, each
+                yield place, element
 
 
 def _object(value: Value, field: str) -> dict[str, Value]:

@@ -31,9 +31,9 @@ async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) 
         return _category_id(name)
     home = (await api.principal(patient)).organization
     found = {
-        each.category
-        async for each in api.items(endpoints.CATEGORIES, patient)
-        if each.author == organization_owner(home)
+        listed.category
+        async for listed in api.items(endpoints.CATEGORIES, patient)
+        if listed.author == organization_owner(home)
     } - set(named.values())
     if len(found) == 1:
         return found.pop()
@@ -84,7 +84,7 @@ def _general_in_wallet(wallet: Wallet, patient: bytes) -> bytes | None:
 
 def category_label(category: bytes, patient: bytes, general: bytes | None) -> str:
     """Returns a category's name, or else its hex ID. `general` is the patient's general one."""
-    for name, each in derived_categories(patient).items():
-        if each == category:
+    for name, derived in derived_categories(patient).items():
+        if derived == category:
             return name
     return GENERAL if category == general else category.hex()

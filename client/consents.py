@@ -54,19 +54,19 @@ async def _standing_keys(
     """Returns the current keys of the patient's categories that a consent's terms (`provision`)
     cover. Omits erased keys, and those that `reader`, the grantee organization, already has."""
     given = {
-        (each.category, each.author, each.epoch)
-        async for each in api.items(endpoints.KEY_GRANTS, patient)
-        if each.reader == reader and each.entry.sealed is not None
+        (grant.category, grant.author, grant.epoch)
+        async for grant in api.items(endpoints.KEY_GRANTS, patient)
+        if grant.reader == reader and grant.entry.sealed is not None
     }
     keys = []
-    async for each in api.items(endpoints.CATEGORIES, patient):
-        scope = (each.category, each.author, each.entry.epoch)
-        wanted = covers_category(provision.effect, provision.categories, patient, each.category)
-        if wanted and each.author != reader and scope not in given:
+    async for listed in api.items(endpoints.CATEGORIES, patient):
+        scope = (listed.category, listed.author, listed.entry.epoch)
+        wanted = covers_category(provision.effect, provision.categories, patient, listed.category)
+        if wanted and listed.author != reader and scope not in given:
             name = CategoryName(patient, *scope)
             try:
                 # The wallet may still have a key that was erased, which only its seals reveal.
-                await api.attachment(each.entry.seals, of=name)
+                await api.attachment(listed.entry.seals, of=name)
                 keys.append(await opener.category_key(name))
             except ApiError as error:
                 if error.code != "attachment.erased":

@@ -112,14 +112,16 @@ def compare(
         return OpenedEvent(event, document, tuple(_differences(action, entry)))
     parent_hidden = event.parent is not None and event.parent.gtin in unverifiable
     left_out = {REST, "parent"} if parent_hidden else {REST}
-    found = [each for each in _differences(in_clear, entry) if each not in left_out]
+    found = [
+        difference for difference in _differences(in_clear, entry) if difference not in left_out
+    ]
     return OpenedEvent(event, document, tuple(found), unverifiable)
 
 
 def _differences(facts: SupplyCapture, entry: EventEntry) -> list[str]:
     found = [name for name in _PLAINTEXT_FACTS if getattr(facts, name) != getattr(entry, name)]
-    lows = [each.min_mc for each in facts.readings]
-    highs = [each.max_mc for each in facts.readings]
+    lows = [reading.min_mc for reading in facts.readings]
+    highs = [reading.max_mc for reading in facts.readings]
     if (min(lows, default=None), max(highs, default=None)) != (entry.min_mc, entry.max_mc):
         found.append("temperature")
     if own_key(facts) != entry.event:

@@ -72,9 +72,9 @@ def readers_of(
 ) -> tuple[str, ...]:
     """Returns the members that `event` concerns, sorted: its `author`, the owners of its locations
     (`parties`, by GLN), and the `manufacturers` of its products (by GTIN)."""
-    named = {parties.get(each) for each in parties_named(event)}
-    named |= {manufacturers.get(each) for each in products_named(event)}
-    return tuple(sorted({author, *(each for each in named if each is not None)}))
+    named = {parties.get(gln) for gln in parties_named(event)}
+    named |= {manufacturers.get(gtin) for gtin in products_named(event)}
+    return tuple(sorted({author, *(member for member in named if member is not None)}))
 
 
 def readers_category(visibility: Visibility, readers: Sequence[str]) -> bytes:
@@ -82,7 +82,7 @@ def readers_category(visibility: Visibility, readers: Sequence[str]) -> bytes:
     that all members can read if `visibility` is `consortium`."""
     if visibility == "consortium":
         return event_category()
-    return event_category(organization_owner(each) for each in readers)
+    return event_category(organization_owner(reader) for reader in readers)
 
 
 def event_key(event_id: str, key: CategoryKey) -> bytes:
@@ -99,9 +99,9 @@ def event_names(event: Event, keys: Iterable[CategoryKey]) -> tuple[bytes, ...]:
     members can read it, and one for each category key in `keys`. For an error declaration, adds
     those of the event that it corrects."""
     event_id = event.event_id or event_hash_id(event)
-    keyed_names = [event_key(event_id, each) for each in keys]
+    keyed_names = [event_key(event_id, key) for key in keys]
     named = dict.fromkeys((sha256(event_id.encode()).digest(), *keyed_names))
-    return (*named, *filter(None, (declaration_key(event, each) for each in named)))
+    return (*named, *filter(None, (declaration_key(event, key) for key in named)))
 
 
 def add_event(

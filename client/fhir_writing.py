@@ -61,7 +61,7 @@ async def put_bundle(api: Client, raw: bytes, destination: Destination, key: str
     bundle: dict[str, Value] = {
         "resourceType": "Bundle",
         "type": "transaction",
-        "entry": [each for each, _ in entries],
+        "entry": [entry for entry, _ in entries],
     }
     match parse(raw):
         case {"resourceType": "Bundle", "meta": meta}:
@@ -70,14 +70,14 @@ async def put_bundle(api: Client, raw: bytes, destination: Destination, key: str
     headers[IDEMPOTENCY_HEADER] = key
     if destination.patient is not None:
         headers[PATIENT_HEADER] = destination.patient.hex()
-    members = {organization_owner(each.id) for each in await api.members()}
+    members = {organization_owner(member.id) for member in await api.members()}
     try:
         response = await api.write_fhir(canonical(bundle), headers, once=False)
     except ApiError as error:
         if error.is_refusal and error.attempts == 1:
             raise gateway_error(error) from None
         raise OutcomeUnknown(error) from None
-    answers = [each["response"] for each in response["entry"]]
+    answers = [entry["response"] for entry in response["entry"]]
     records = []
     for answer in answers:
         kind, text = answer["location"].split("/")[:2]
@@ -107,7 +107,7 @@ def _address(resource: dict[str, Value], destination: Destination) -> None:
     """
     if destination.category is not None:
         tags: list[Value] = [tag for _, tag in objects_at(resource, ("meta.tag",))]
-        meta = next((each for _, each in objects_at(resource, ("meta",))), {})
+        meta = next((found for _, found in objects_at(resource, ("meta",))), {})
         resource["meta"] = {
             **meta,
             "tag": [{"system": CATEGORY_SYSTEM, "code": destination.category}, *tags],

@@ -26,7 +26,10 @@ def is_labeled(value: Value, more: Collection[str]) -> bool:
         return False  # `_labels` reads only these fields, and takes much longer to find none.
     return any(
         f"{system}|{code}" in more
-        or any(name.fullmatch(system) and code not in it.split() for name, it in _HARMLESS.items())
+        or any(
+            name.fullmatch(system) and code not in codes.split()
+            for name, codes in _HARMLESS.items()
+        )
         for system, code in _labels(value)
     )
 
@@ -34,8 +37,8 @@ def is_labeled(value: Value, more: Collection[str]) -> bool:
 def _labels(value: Value) -> Iterator[tuple[str, Value]]:
     if isinstance(value, dict):
         if "security" in value or "securityLabel" in value:
-            for _, each in objects_at(value, ("security", "securityLabel.coding")):
-                yield str(each.get("system", "")), each.get("code")
+            for _, coding in objects_at(value, ("security", "securityLabel.coding")):
+                yield str(coding.get("system", "")), coding.get("code")
         if "confidentiality" in value:  # Composition has this code instead of a Coding.
             yield "", value["confidentiality"]
     if isinstance(value, dict | list):

@@ -64,7 +64,9 @@ async def log_access(
     """Commits the log entry for a read, and returns a description of it. Raises `AccessDenied`."""
     found = await api.get(endpoints.RECORD_DECISION, record, actor=actor, purpose=purpose)
     if not found.permit or found.basis is None:
-        against = [each.consent.hex() for each in found.considered if each.effect == "deny"]
+        against = [
+            consent.consent.hex() for consent in found.considered if consent.effect == "deny"
+        ]
         named = f" Denied by consent {', '.join(against)}." if against else ""
         raise AccessDenied(record, f"{found.explanation}{named}")
     builder.log_access(

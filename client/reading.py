@@ -73,8 +73,8 @@ class RecordReader:
         if version is None:
             return await self._api.get(endpoints.RECORD, record)
         for listed in [
-            ListedRecord(record, it)
-            async for it in self._api.items(endpoints.RECORD_VERSIONS, record)
+            ListedRecord(record, entry)
+            async for entry in self._api.items(endpoints.RECORD_VERSIONS, record)
         ]:
             if listed.entry.version == version:
                 return listed
@@ -172,7 +172,7 @@ class RecordReader:
                 if len(grant.shares) < SHARES:
                     raise
                 # The wallet does not keep this key, so that the author's grant can correct it.
-                return combine(*[await self._share(each, name) for each in grant.shares])
+                return combine(*[await self._share(share, name) for share in grant.shares])
             key = await self._unsealed(grant.sealed, name)
         self.wallet = self.wallet.with_category_key(key)
         return key
@@ -180,13 +180,15 @@ class RecordReader:
     async def _find_grant(self, name: CategoryName) -> KeyGrantEntry | None:
         """Returns this reader's grant of a category key or of its shares, if there is one."""
         ours = {self.wallet.principal, self.wallet.author}
-        async for each in self._api.items(endpoints.KEY_GRANTS, name.owner, category=name.category):
-            if (each.category, each.author, each.epoch) == (
+        async for grant in self._api.items(
+            endpoints.KEY_GRANTS, name.owner, category=name.category
+        ):
+            if (grant.category, grant.author, grant.epoch) == (
                 name.category,
                 name.author,
                 name.epoch,
-            ) and each.reader in ours:
-                return each.entry
+            ) and grant.reader in ours:
+                return grant.entry
         return None
 
     async def _share(self, share: GrantedShare, name: CategoryName) -> CategoryKey:

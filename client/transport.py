@@ -546,7 +546,7 @@ def _printable(document: dict[str, Any], name: str) -> str:
     text = document.get(name)
     if not isinstance(text, str):
         return ""
-    return "".join(each for each in text[:PROBLEM_TEXT_MAX] if each.isprintable())
+    return "".join(character for character in text[:PROBLEM_TEXT_MAX] if character.isprintable())
 
 
 def _connection_error(error: BaseException) -> ApiError:

@@ -197,4 +197,4 @@ def contents(raw: bytes) -> tuple[Transaction, tuple[Action, ...]]:
     """Returns the transaction in the receipt `raw` and its actions, without verifying them."""
     signed = SIGNED.decode(RECEIPT.decode(raw).transaction)
     transaction = BODY.decode(signed.body)
-    return transaction, tuple(ACTION.decode(each) for each in transaction.actions)
+    return transaction, tuple(ACTION.decode(action) for action in transaction.actions)

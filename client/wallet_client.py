@@ -116,9 +116,9 @@ class WalletClient(Client):
         done = await super().commit(builder)
         assert builder.built is not None, "a committed builder is signed"
         self._confirm(builder.built.id, done)
-        for each in builder.built.left_out:
+        for recipient in builder.built.left_out:
             self.report(
-                f"{each.hex()} cannot decrypt this: their key on the ledger is unusable. "
+                f"{recipient.hex()} cannot decrypt this: their key on the ledger is unusable. "
                 "Run the command again after they have replaced the key."
             )
         return done
@@ -254,7 +254,7 @@ class WalletClient(Client):
         """Returns (ID, item) pairs from `listing` for `patient` and their linked IDs: those that
         `patient` governs or, for a privacy officer, those of the officer's hospital. Other staff
         get none. Passes each linked ID that it omits to `report`."""
-        found = [(patient, each) async for each in self.items(listing, patient)]
+        found = [(patient, listed) async for listed in self.items(listing, patient)]
         is_staff = self.wallet.organization is not None
         is_officer = self.wallet.kind == "auditor"
         look_up = self.find if is_staff else self.get
@@ -264,7 +264,7 @@ class WalletClient(Client):
         for link in identity.linked:
             is_overseen = is_officer and link.organization == self.wallet.organization
             if is_overseen or (link.status == "governed" and not is_staff):
-                found += [(link.id, each) async for each in self.items(listing, link.id)]
+                found += [(link.id, listed) async for listed in self.items(listing, link.id)]
             else:
                 self.report(
                     f"The linked ID {link.id.hex()} of {link.organization} is not included: "
@@ -334,7 +334,7 @@ class WalletClient(Client):
         the lots made from them. Repeating an `idempotency_key` adds to that key's recall.
         """
         keys, year = ProductKeys(self, self.wallet, self.network.chain_id), datetime.now(UTC).year
-        scope = await scope_of(keys, [scan(each, year, "goods") for each in goods])
+        scope = await scope_of(keys, [scan(code, year, "goods") for code in goods])
         with self._resume(idempotency_key, "recall", scope, recall_class, outcomes) as write:
             recall = owned(self._digest(write.key, "recall")[:RANDOM_BYTES], self.wallet.principal)
             if not await self._exists(endpoints.RECALL, recall):
@@ -371,16 +371,16 @@ class WalletClient(Client):
     async def _write_own(self, raw: bytes, patient: bytes, category: str, write: Write) -> Written:
         """Stores records that the patient wrote, under the patient's own category key. Their IDs
         derive from the idempotency key, so the ledger accepts them only once."""
-        resources = [each for _, each in read_entries(raw)]
-        contents = [canonical(each) for each in resources]
+        resources = [resource for _, resource in read_entries(raw)]
+        contents = [canonical(resource) for resource in resources]
         random = seeded(self._digest(write.key, category, contents))
         records = [
             WrittenRecord(
                 new_record_id(patient, random(RANDOM_BYTES), self.wallet.author),
                 patient,
-                str(each["resourceType"]),
+                str(resource["resourceType"]),
             )
-            for each in resources
+            for resource in resources
         ]
         chosen = await find_category(self, self.wallet, patient, category)
         target = await category_target(self, self.reader(), patient, chosen)
@@ -475,7 +475,7 @@ def _finite(value: object) -> object:
     """Returns a copy of a JSON value. Rejects NaN and infinity, which would be encoded as null."""
     match value:
         case Mapping():
-            return {key: _finite(each) for key, each in value.items()}
+            return {key: _finite(field) for key, field in value.items()}
         case list() | tuple():
             return list(map(_finite, value))
         case float() if not math.isfinite(value):

@@ -72,7 +72,7 @@ async def category_target(
     patient = Recipient(owner, (await api.principal(owner)).key_for(wallet.organization))
     # A node could name a key of its own, so a patient uses the one in their wallet.
     readers = [recipient(wallet) if owner == wallet.principal else patient]
-    members = {organization_owner(each.id): each for each in await api.members()}
+    members = {organization_owner(member.id): member for member in await api.members()}
     if wallet.author in members:
         readers.append(organization_recipient(members[wallet.author]))
     if category is None:
@@ -85,7 +85,9 @@ async def category_target(
     key = None if is_retired else await _known_key(reader, current)
     if key is None:
         standing = await _standing_readers(api, current)
-        readers += [organization_recipient(members[each]) for each in standing if each in members]
+        readers += [
+            organization_recipient(members[reader]) for reader in standing if reader in members
+        ]
     return CategoryTarget(owner, category, current, key, _unique(readers))
 
 
@@ -98,7 +100,7 @@ async def event_target(
     principal, or is not sealed to all `readers`, the result's `key` is None: create a new one.
     """
     wallet = reader.wallet
-    wanted = [organization_recipient(each) for each in readers]
+    wanted = [organization_recipient(reader) for reader in readers]
     if not wallet.organization_keys:
         wanted.append(recipient(wallet))
     recipients = _unique(wanted)
@@ -125,7 +127,7 @@ async def _is_ours(
     if epoch.entry.opened_by != wallet.principal:
         return False
     seals = SEALS.decode(await api.attachment(epoch.entry.seals, of=name))
-    return {each.id for each in recipients} <= {each.recipient for each in seals.seals}
+    return {recipient.id for recipient in recipients} <= {seal.recipient for seal in seals.seals}
 
 
 async def _current(api: Client, name: CategoryName) -> CategoryName | None:
@@ -163,17 +165,17 @@ async def _standing_readers(api: Client, name: CategoryName) -> list[bytes]:
     consent that is still active."""
     at_ms = await api.time_ms()
     active = {
-        each.id
-        async for each in api.items(endpoints.CONSENTS, name.owner)
-        if each.entry.effect == "permit" and each.entry.is_active(at_ms)
+        consent.id
+        async for consent in api.items(endpoints.CONSENTS, name.owner)
+        if consent.entry.effect == "permit" and consent.entry.is_active(at_ms)
     }
     return [
-        each.reader
-        async for each in api.items(endpoints.KEY_GRANTS, name.owner)
-        if (each.category, each.author) == (name.category, name.author)
-        and each.entry.consent in active
+        grant.reader
+        async for grant in api.items(endpoints.KEY_GRANTS, name.owner)
+        if (grant.category, grant.author) == (name.category, name.author)
+        and grant.entry.consent in active
     ]
 
 
 def _unique(recipients: list[Recipient]) -> tuple[Recipient, ...]:
-    return tuple({each.id: each for each in recipients}.values())
+    return tuple({recipient.id: recipient for recipient in recipients}.values())

@@ -115,4 +115,4 @@ class BlockingClient:
 
 
 async def _collect[T](items: AsyncIterator[T]) -> list[T]:
-    return [each async for each in items]
+    return [item async for item in items]

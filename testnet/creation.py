@@ -85,11 +85,11 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
         return _write_testnet(path, settings, members)
     except BaseException:
         # Leftovers would block the next attempt.
-        for each in Directory(path).contents():
-            if each.is_dir():
-                shutil.rmtree(each)
+        for child in Directory(path).contents():
+            if child.is_dir():
+                shutil.rmtree(child)
             else:
-                each.unlink()
+                child.unlink()
         release(path)
         raise
 
@@ -118,17 +118,21 @@ def _write_testnet(path: Path, settings: Settings, members: tuple[PlannedMember,
         new_organization(member.id, member.name, member.role, random, with_node=member.with_node)
         for member in members
     ]
-    chosen, conflict = _choose_ports(path, settings, [it.id for it in members if it.with_node])
+    chosen, conflict = _choose_ports(
+        path, settings, [member.id for member in members if member.with_node]
+    )
     ports = iter(chosen)
     nodes = tuple(
-        _testnet_node(each, settings, tuple(islice(ports, 3)))
-        for each in organizations
-        if each.node is not None
+        _testnet_node(organization, settings, tuple(islice(ports, 3)))
+        for organization in organizations
+        if organization.node is not None
     )
     p2p = {node.name: node.p2p for node in nodes}
     cards = [
-        replace(each, gs1_prefixes=PREFIXES.get(each.id, ())).card((p2p.get(each.id, ""),))
-        for each in organizations
+        replace(organization, gs1_prefixes=PREFIXES.get(organization.id, ())).card(
+            (p2p.get(organization.id, ""),)
+        )
+        for organization in organizations
     ]
     genesis = make_genesis(cards, CHAIN_ID, None, TESTNET_PARAMETERS, time.time_ns() // 1_000_000)
     testnet = Testnet(
@@ -137,7 +141,7 @@ def _write_testnet(path: Path, settings: Settings, members: tuple[PlannedMember,
         genesis.hash.hex(),
         settings.seed,
         settings.latency_ms,
-        tuple(each.id for each in organizations),
+        tuple(organization.id for organization in organizations),
         nodes,
         settings.launcher,
         conflict,
@@ -261,7 +265,10 @@ def _save_wallets(path: Path, organizations: list[Organization], random: Random)
     path.mkdir(mode=0o700)
     passphrase = new_passphrase(random)
     write_atomically(path / PASSPHRASE, passphrase + b"\n")
-    for each in organizations:
-        wallets = {each.id: each.service, each.id + ADMINISTRATOR: each.administrator}
+    for organization in organizations:
+        wallets = {
+            organization.id: organization.service,
+            organization.id + ADMINISTRATOR: organization.administrator,
+        }
         for name, wallet in wallets.items():
             save_wallet(path / f"{name}.wallet", wallet, passphrase, random, RANDOM_PASSPHRASE)

@@ -312,9 +312,9 @@ class LocalNetwork:
                     fix="call heal() first, or pass the names of the nodes on one side",
                 )
             seen = self._get("/v1/status", names)
-            tips = {each["block_hash"] for each in seen}
-            is_waiting = any(each["attachments_missing"] or self._lags(each) for each in seen)
-            if any(each["mempool"]["transactions"] for each in seen):
+            tips = {status["block_hash"] for status in seen}
+            is_waiting = any(status["attachments_missing"] or self._lags(status) for status in seen)
+            if any(status["mempool"]["transactions"] for status in seen):
                 self._check_quorum(names)
             elif len(tips) == 1 and not is_waiting:
                 return int(seen[0]["height"])

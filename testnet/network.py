@@ -109,7 +109,7 @@ def stop_all(testnet: Testnet) -> list[str]:
     """Stops all nodes, killing any that do not exit in time, and gives up their ports. Returns the
     nodes that were running."""
     directories = {node.name: testnet.directory(node.name) for node in testnet.nodes}
-    ran = [name for name, each in directories.items() if each.running() is not None]
+    ran = [name for name, directory in directories.items() if directory.running() is not None]
     for name in ran:
         if (running := directories[name].running()) is not None:
             terminate(running)
@@ -202,10 +202,10 @@ async def await_agreement(
     deadline_s = time.monotonic() + timeout_s
     while True:
         statuses = await node_statuses(testnet)
-        heights = [each.height for each in statuses if each.height is not None]
+        heights = [status.height for status in statuses if status.height is not None]
         progress(min(heights, default=0))
         reached = len(heights) == len(statuses) and min(heights) >= height
-        if reached and len({(each.height, each.block_hash) for each in statuses}) == 1:
+        if reached and len({(status.height, status.block_hash) for status in statuses}) == 1:
             return statuses
         if time.monotonic() >= deadline_s:
             raise NetworkNotReady(f"the nodes did not reach the same block within {timeout_s:g} s")
@@ -261,7 +261,7 @@ async def _is_ready(session: aiohttp.ClientSession, testnet: Testnet, name: str)
                 return response.status == HTTPStatus.OK
             reasons = (await response.json(content_type=None)).get("reasons")
             return reasons is not None and all(
-                each["code"] not in _TRANSIENT_REASONS for each in reasons
+                reason["code"] not in _TRANSIENT_REASONS for reason in reasons
             )
     except aiohttp.ClientError, TimeoutError:
         return False

@@ -84,7 +84,10 @@ Department of Medicine, Hospital A
 
 def bundle(resources: list[Resource]) -> bytes:
     """Returns a FHIR Bundle of `resources` as JSON, keeping the references between them valid."""
-    entries = [{"fullUrl": reference(each)["reference"], "resource": each} for each in resources]
+    entries = [
+        {"fullUrl": reference(resource)["reference"], "resource": resource}
+        for resource in resources
+    ]
     return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
 
 
@@ -213,9 +216,11 @@ def _visit(
     ) | {"class": {"system": _HL7 + "v3-ActCode", "code": "AMB"}}
     yield visit
     panel = _concept(_LOINC, "85354-9", "Blood pressure")
-    yield observation("vital-signs", code=panel, component=[result(each) for each in _PRESSURES])
-    for each in tests:
-        yield observation("laboratory" if each in _LABORATORY else "vital-signs", **result(each))
+    yield observation(
+        "vital-signs", code=panel, component=[result(pressure) for pressure in _PRESSURES]
+    )
+    for test in tests:
+        yield observation("laboratory" if test in _LABORATORY else "vital-signs", **result(test))
 
 
 def _bill(visit: Resource, euros: float) -> Resource:

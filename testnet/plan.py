@@ -45,15 +45,16 @@ def plan_members(validators: int) -> tuple[PlannedMember, ...]:
         raise InvalidArgument(f"a test network needs 1 to {VALIDATORS_MAX} validators")
     candidates = [*_CORE, *_EXTRA[: max(0, validators - len(_CORE))]]
     members = [
-        PlannedMember(*each, with_node=index < validators) for index, each in enumerate(candidates)
+        PlannedMember(*candidate, with_node=index < validators)
+        for index, candidate in enumerate(candidates)
     ]
-    members += [PlannedMember(*each, with_node=False) for each in _WITHOUT_NODE]
+    members += [PlannedMember(*candidate, with_node=False) for candidate in _WITHOUT_NODE]
     return tuple(sorted(members, key=lambda member: member.id))
 
 
 def default_ports(name: str) -> list[int]:
     """Returns the default API, peer and MLLP ports of node `name`, in a network of any size."""
-    index = [each[0] for each in (*_CORE, *_EXTRA)].index(name)
+    index = [candidate[0] for candidate in (*_CORE, *_EXTRA)].index(name)
     return [first + index for first in FIRST_PORTS]
 
 

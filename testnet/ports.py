@@ -74,7 +74,7 @@ def release(path: Path) -> None:
     network = bytes(path.resolve())
     with _reservations() as reservations:
         held = reservations.networks.items()
-        reservations.networks = {port: each for port, each in held if each != network}
+        reservations.networks = {port: holder for port, holder in held if holder != network}
 
 
 def _can_listen(port: int) -> bool:
@@ -105,7 +105,9 @@ def _reservations() -> Iterator[_Reservations]:
         except msgspec.DecodeError:  # The file is new, or the machine crashed while writing it.
             saved = _Reservations(secrets.randbelow(len(PORTS)), {})
         existing = set(filter(os.path.isdir, set(saved.networks.values())))
-        saved.networks = {port: each for port, each in saved.networks.items() if each in existing}
+        saved.networks = {
+            port: holder for port, holder in saved.networks.items() if holder in existing
+        }
         yield saved
         file.seek(0)
         file.write(msgspec.json.encode(saved) + b"\n")

@@ -91,8 +91,12 @@ class Testnet:
     @property
     def ports(self) -> list[int]:
         """The loopback ports that the nodes listen on."""
-        addresses = [each for node in self.nodes for each in (node.api, node.p2p, node.mllp)]
-        return [int(each.rpartition(":")[2]) for each in addresses if each and f"{HOST}:" in each]
+        addresses = [address for node in self.nodes for address in (node.api, node.p2p, node.mllp)]
+        return [
+            int(address.rpartition(":")[2])
+            for address in addresses
+            if address and f"{HOST}:" in address
+        ]
 
     @property
     def wallets(self) -> Path:
@@ -128,8 +132,8 @@ class Testnet:
     def load_wallet(self, name: str) -> Wallet:
         """Unlocks the demo wallet `name`. Raises `InvalidArgument` if it does not exist."""
         if (path := self.wallet(name)) is None:
-            names = sorted(each.stem for each in self.wallets.glob("*.wallet"))
-            staff = ", ".join(each for each in names if not each.startswith("patient-"))
+            names = sorted(wallet_file.stem for wallet_file in self.wallets.glob("*.wallet"))
+            staff = ", ".join(name for name in names if not name.startswith("patient-"))
             raise InvalidArgument(
                 f"no demo wallet named {name!r}", fix=f"use patient-ID or one of {staff}"
             )
@@ -155,7 +159,7 @@ def load_testnet(path: Path) -> Testnet:
         raise NoTestnet(f"no test network in {path}")
     try:
         document = json.loads((path / STATE_FILE).read_bytes())
-        nodes = tuple(TestnetNode(**each) for each in document.pop("nodes"))
+        nodes = tuple(TestnetNode(**fields) for fields in document.pop("nodes"))
         organizations = tuple(document.pop("organizations"))
         return Testnet(path=path, organizations=organizations, nodes=nodes, **document)
     except (ValueError, TypeError, KeyError) as error:

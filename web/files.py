@@ -71,7 +71,7 @@ def static_site(genesis_hash: bytes, nodes: Sequence[str]) -> dict[str, bytes]:
     """Returns the web app's files for hosting on a separate web server. That copy works only with
     the network `genesis_hash` and the API URLs in `nodes`."""
     contents = {name: file.content for name, file in files().items() if name != "files.json"}
-    policy = content_security_policy(*(f"{each}/" for each in nodes)).rpartition(";")[0]
+    policy = content_security_policy(*(f"{node}/" for node in nodes)).rpartition(";")[0]
     head = f"""<meta http-equiv="Content-Security-Policy" content="{escape(policy)}" />
     <meta id="site" data-genesis="{genesis_hash.hex()}" data-nodes="{escape(" ".join(nodes))}" />
     <title>"""

@@ -80,7 +80,7 @@ def _needed(modules: Path) -> set[Path]:
         needed |= {file, Path(*package, "LICENSE")}
         if file.suffix in {".js", ".mjs"}:
             imported = _RELATIVE_IMPORT.findall((modules / file).read_text("utf-8"))
-            waiting += [Path(os.path.normpath(file.parent / each)) for each in imported]
+            waiting += [Path(os.path.normpath(file.parent / specifier)) for specifier in imported]
     return needed
 
 

@@ -67,17 +67,17 @@ async def list_command(session: Session) -> None:
     Shows each member's role and node, and whether it is a validator or suspended.
     """
     consortium = await session.api.get(endpoints.MEMBERS)
-    found = [_document(consortium, each) for each in consortium.members]
+    found = [_document(consortium, member) for member in consortium.members]
     members = column_table(
         found,
         organization="id",
         role="role",
-        node=lambda each: each["node"] and each["node"]["addresses"][0],
-        consensus=lambda each: "validator" if each["validator"] else each["node"] and "observer",
-        status=lambda each: "suspended" if each["suspended"] else "active",
+        node=lambda row: row["node"] and row["node"]["addresses"][0],
+        consensus=lambda row: "validator" if row["validator"] else row["node"] and "observer",
+        status=lambda row: "suspended" if row["suspended"] else "active",
     )
     print_document(
-        {"organizations": found, "former": [to_document(each) for each in consortium.former]},
+        {"organizations": found, "former": [to_document(member) for member in consortium.former]},
         "\n".join([members, *prefix_lines(found, "id"), *map(_departure, consortium.former)]),
     )
 
@@ -103,7 +103,7 @@ def card_command(path: Path | None, directory: Path | None) -> None:
             raise InvalidArgument("no card specified", fix="pass CARD or --dir DIR")
         path = Directory(directory).card_path
     document = member_document(read_card(path))
-    joined = {each: ", ".join(document[each]) or None for each in ("gs1_prefixes", "addresses")}
+    joined = {field: ", ".join(document[field]) or None for field in ("gs1_prefixes", "addresses")}
     print_document(document, lines(document | joined))
 
 
@@ -255,7 +255,7 @@ async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
             fix=f"check the proposal with {check}",
         )
     consortium = await session.api.get(endpoints.MEMBERS)
-    keys = {each.id: each.encryption_key for each in consortium.members}
+    keys = {member.id: member.encryption_key for member in consortium.members}
     await _check_has_keys(session, subject, keys[subject.organization])
     # The ledger checks all of this too, but only after the sealed keys have left this machine.
     if (status := status_at(entry, await ledger_ms(session.api))) != "approved":
@@ -307,9 +307,9 @@ async def _check_has_keys(
         return 0 if entry is None else entry.number
 
     count = await number_of(current)
-    held = [await number_of(each.public) for each in session.wallet.organization_keys]
+    held = [await number_of(key.public) for key in session.wallet.organization_keys]
     if missing := missing_keys(count, held, subject.lost_keys):
-        options = " ".join(f"--lost-key {each.first}-{each.last}" for each in missing)
+        options = " ".join(f"--lost-key {span.first}-{span.last}" for span in missing)
         raise InvalidArgument(
             f"this wallet lacks some of the {count} encryption keys that the organization has had",
             why="the successor could not grant access to the records that those keys decrypt",

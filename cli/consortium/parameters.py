@@ -28,7 +28,7 @@ async def show(session: Session) -> None:
     """Show each parameter's current value and allowed range."""
     values = asdict(await session.api.parameters())
     rows: list[tuple[object, ...]] = [
-        (name, values[name], *each) for name, each in PARAMETER_RANGES.items()
+        (name, values[name], *bounds) for name, bounds in PARAMETER_RANGES.items()
     ]
     rows += [
         ("rules_version", values["rules_version"], "-", "-", "see medlock consortium rules show"),
@@ -37,7 +37,7 @@ async def show(session: Session) -> None:
             for name, meaning in FIXED_PARAMETERS.items()
         ),
     ]
-    ranges = {name: each._asdict() for name, each in PARAMETER_RANGES.items()}
+    ranges = {name: bounds._asdict() for name, bounds in PARAMETER_RANGES.items()}
     titles = ("parameter", "value", "lowest", "highest", "meaning")
     print_document({"parameters": values, "ranges": ranges}, table(titles, rows))
 
@@ -58,7 +58,7 @@ def _parse_change(
         if len(number) > _DIGITS_MAX:
             raise InvalidArgument(f"{name} must be at most {PARAMETER_RANGES[name].highest}")
         values[name] = int(number)
-    return ParametersChange(tuple(ParameterValue(*each) for each in sorted(values.items())))
+    return ParametersChange(tuple(ParameterValue(*setting) for setting in sorted(values.items())))
 
 
 @parameters.command("propose")

@@ -60,19 +60,21 @@ def proposal() -> None:
 @member_command
 async def list_command(session: Session) -> None:
     """List all proposals, including decided and expired ones."""
-    found = [each async for each in session.api.items(endpoints.PROPOSALS)]
-    found.sort(key=lambda each: (each.entry.opened_ms, each.id))
+    found = [proposal async for proposal in session.api.items(endpoints.PROPOSALS)]
+    found.sort(key=lambda proposal: (proposal.entry.opened_ms, proposal.id))
     at_ms = await ledger_ms(session.api)
     print_list(
         "proposals",
         [
             entry_document(
-                each, about=_about(each.entry.subject), status=status_at(each.entry, at_ms)
+                proposal,
+                about=_about(proposal.entry.subject),
+                status=status_at(proposal.entry, at_ms),
             )
-            for each in found
+            for proposal in found
         ],
         proposal="id",
-        type=lambda each: each["subject"]["type"],
+        type=lambda row: row["subject"]["type"],
         about="about",
         opened_by="organization",
         status="status",
@@ -88,7 +90,7 @@ async def show(session: Session, proposal: bytes) -> None:
     found = await session.api.get(endpoints.PROPOSAL, proposal)
     status = status_at(found.entry, await ledger_ms(session.api))
     head = entry_document(found, status=status, voters=found.voters, needed=found.needed)
-    votes = [to_document(each) for each in found.votes]
+    votes = [to_document(vote) for vote in found.votes]
     if status in _PENDING:
         _warn_of_consequences(found.entry.subject)
     cast = column_table(
@@ -108,9 +110,12 @@ def status_at(entry: ProposalEntry, at_ms: int) -> str:
 
 def _describe_goods(goods: RemainingGoods) -> str:
     listed = [
-        *(f"  lot {one_line(each)}" for each in goods.lots),
-        *(f"  shipment {each}, which can still be received" for each in goods.shipments_from),
-        *(f"  shipment {each}, which its sender can void" for each in goods.shipments_to),
+        *(f"  lot {one_line(lot)}" for lot in goods.lots),
+        *(
+            f"  shipment {shipment}, which can still be received"
+            for shipment in goods.shipments_from
+        ),
+        *(f"  shipment {shipment}, which its sender can void" for shipment in goods.shipments_to),
         *([] if goods.is_complete else ["  and more"]),
     ]
     if not listed:
@@ -122,7 +127,7 @@ _readiness_option = click.option(
     "--readiness",
     "given",
     callback=lambda _context, _option, paths: [
-        it for path in paths for it in _read_readiness(path)
+        statement for path in paths for statement in _read_readiness(path)
     ],
     type=EXISTING_FILE,
     multiple=True,
@@ -162,7 +167,7 @@ async def vote(
     statements = await _readiness_for(session, proposal, given, nodes)
     builder = session.api.builder()
     builder.vote(proposal, side, statements)
-    ready = [each.readiness.member for each in statements]
+    ready = [statement.readiness.member for statement in statements]
     made = await session.submit(builder, proposal=proposal, side=side, ready=ready)
     made["status"] = (await session.api.get(endpoints.PROPOSAL, proposal)).entry.status
     print_document(
@@ -249,7 +254,7 @@ def _warn_of_consequences(subject: Subject) -> None:
 def _about(subject: Subject) -> str:
     match subject:
         case ParametersChange():
-            return " ".join(f"{each.name}={each.value}" for each in subject.values)
+            return " ".join(f"{parameter.name}={parameter.value}" for parameter in subject.values)
         case RulesActivate() | RulesCancel():
             return f"version {subject.version}"
         case _:
@@ -271,7 +276,10 @@ def _shown(subject: Subject) -> dict[str, Any]:
                 "fingerprint": card_fingerprint(card),
             }
         case ParametersChange():
-            return {"type": document["type"], **{each.name: each.value for each in subject.values}}
+            return {
+                "type": document["type"],
+                **{parameter.name: parameter.value for parameter in subject.values},
+            }
         case _:
             return document
 
@@ -289,10 +297,12 @@ async def _fetch_statements(
     own, network = session.endpoint.address, session.endpoint.testnet
     addresses = [own.elsewhere(base) for base in nodes]
     if not nodes and network is not None:
-        names = (each.name for each in network.nodes if each.org in required_keys)
+        names = (node.name for node in network.nodes if node.org in required_keys)
         addresses = [Address(*node_api(network, name), own.timeout_s) for name in names]
-    responses = await asyncio.gather(*(_fetch_from(session, each) for each in addresses or [own]))
-    return [each for response in responses for each in response]
+    responses = await asyncio.gather(
+        *(_fetch_from(session, address) for address in addresses or [own])
+    )
+    return [statement for response in responses for statement in response]
 
 
 async def _fetch_from(session: Session, address: Address) -> tuple[SignedReadiness, ...]:

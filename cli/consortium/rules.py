@@ -26,12 +26,12 @@ async def show(session: Session) -> None:
     found = status["rules"]
     rows = [
         (
-            each["member"],
-            "yes" if each["member"] in status["validators"] else "no",
-            each["software"] or "unknown",
-            each["rules_version"] or "unknown",
+            node["member"],
+            "yes" if node["member"] in status["validators"] else "no",
+            node["software"] or "unknown",
+            node["rules_version"] or "unknown",
         )
-        for each in found["nodes"]
+        for node in found["nodes"]
     ]
     nodes = table(("node", "validator", "software", "highest version"), rows)
     print_document(found, f"{rules_summary(found)}\n\n{nodes}")

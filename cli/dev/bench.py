@@ -135,13 +135,15 @@ def bench(
 def _as_text(report: dict[str, Any]) -> str:
     rows = [
         (
-            each["name"],
-            f"{each['value']:,.1f} {each['unit']}",
-            each["absolute"],
-            "" if each["aim"] is None else f"{'≤' if each['at_most'] else '≥'} {each['aim']:,.1f}",
-            {True: "met", False: "missed", None: ""}[each["met"]],
+            figure["name"],
+            f"{figure['value']:,.1f} {figure['unit']}",
+            figure["absolute"],
+            ""
+            if figure["aim"] is None
+            else f"{'≤' if figure['at_most'] else '≥'} {figure['aim']:,.1f}",
+            {True: "met", False: "missed", None: ""}[figure["met"]],
         )
-        for each in report["figures"]
+        for figure in report["figures"]
     ]
     text = table(("figure", "measured", "", "target", ""), rows)
     if "machine" in report:

@@ -71,7 +71,7 @@ def demo(name: str, path: Path) -> None:
                 print_line(textwrap.indent(f"$ {step.command}\n{mark}{step.outcome}", "    "))
             steps.append(step)
     verdict = "passed" if steps[-1].as_expected else "failed"
-    numbered = [{"step": number, **asdict(each)} for number, each in enumerate(steps, 1)]
+    numbered = [{"step": number, **asdict(step)} for number, step in enumerate(steps, 1)]
     print_document({"steps": numbered, "verdict": verdict}, f"\n{len(steps)} steps: {verdict}")
     if verdict == "failed":
         sys.exit(Exit.CHECK_FAILED)
@@ -80,16 +80,16 @@ def demo(name: str, path: Path) -> None:
 def _play(tutorial: str, shell: Shell) -> Iterator[Step]:
     """Runs the commands of `tutorial` until one fails, except those that manage the network."""
     for description, block in introduced_blocks(tutorial):
-        for each in block:
-            if each.command.startswith("medlock testnet "):
+        for step in block:
+            if step.command.startswith("medlock testnet "):
                 continue
             try:
-                printed = shell.check([_on_any_ledger(each)])
+                printed = shell.check([_on_any_ledger(step)])
             except UnexpectedOutputError as error:
-                outcome = f"{error.printed}The tutorial expects:\n" + "\n".join(each.output)
-                yield Step(description, each.command, outcome, as_expected=False)
+                outcome = f"{error.printed}The tutorial expects:\n" + "\n".join(step.output)
+                yield Step(description, step.command, outcome, as_expected=False)
                 return
-            yield Step(description, each.command, printed.rstrip(), as_expected=True)
+            yield Step(description, step.command, printed.rstrip(), as_expected=True)
 
 
 def _on_any_ledger(command: Command) -> Command:
@@ -104,7 +104,7 @@ def _shell(folder: Path, network: Testnet, run: int) -> Shell:
     """Returns a shell in `folder`, with `network` and the sample files where a tutorial expects
     them. Raises `NodeNotRunning` if no node responds."""
     statuses = asyncio.run(node_statuses(network))
-    responding = tuple(each.node for each in statuses if each.height is not None)
+    responding = tuple(status.node for status in statuses if status.height is not None)
     if not responding:
         raise NodeNotRunning(
             f"the network in {network.path} is not running",

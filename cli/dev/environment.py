@@ -45,13 +45,13 @@ def env(users: tuple[str, ...], node: str | None, path: Path) -> None:
         "passphrase_file": str(testnet.wallets / PASSPHRASE),
     }
     addresses = {
-        each.name: {
-            "api_url": each.api_url,
-            "fhir_url": each.fhir_url,
-            "epcis_url": each.epcis_url,
-            "mllp_address": each.mllp,
+        node.name: {
+            "api_url": node.api_url,
+            "fhir_url": node.fhir_url,
+            "epcis_url": node.epcis_url,
+            "mllp_address": node.mllp,
         }
-        for each in testnet.nodes
+        for node in testnet.nodes
     }
     credentials = {}
     for user in users or user_names(testnet):

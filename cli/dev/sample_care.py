@@ -37,18 +37,18 @@ async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, b
     """
     has_other = any(node.name == OTHER for node in users.network.nodes)
     # Some patients have no keys yet, so that the demo's front desk can connect their phones.
-    keyless = [each for each in PEOPLE[2:] if each.hospital == HOSPITAL]
-    at_other = [each for each in PEOPLE if each.hospital == OTHER and has_other]
+    keyless = [person for person in PEOPLE[2:] if person.hospital == HOSPITAL]
+    at_other = [person for person in PEOPLE if person.hospital == OTHER and has_other]
     records, others, *_ = await asyncio.gather(
         _register(users, PEOPLE[:2], with_keys=True),
         _register(users, keyless),
         _register(users, at_other),
         enrolled,
     )
-    first = {each.type: each.id for each in reversed(records)}
+    first = {record.type: record.id for record in reversed(records)}
     patient = owner_of(first["Patient"])
-    doctor, pharmacist = [await users.session(each) for each in ("demo-doctor", "demo-pharmacist")]
-    seen = [each.id for each in others if each.type == "Observation"]
+    doctor, pharmacist = [await users.session(user) for user in ("demo-doctor", "demo-pharmacist")]
+    seen = [record.id for record in others if record.type == "Observation"]
     await asyncio.gather(
         _share(users, patient, first, has_other=has_other),
         _request_access(await users.session("pharmacy"), patient),
@@ -56,9 +56,9 @@ async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, b
         _request_erasure(await users.session(f"patient-{owner_of(records[-1].id).hex()}")),
         _send_mismatched_result(users),
         pharmacist.api.content(first["MedicationRequest"], None, "TREAT"),
-        *(doctor.api.content(each, None, "TREAT") for each in seen[:2]),
+        *(doctor.api.content(record, None, "TREAT") for record in seen[:2]),
     )
-    registered = list(dict.fromkeys(owner_of(each.id) for each in others))
+    registered = list(dict.fromkeys(owner_of(record.id) for record in others))
     return patient, owner_of(seen[-1]), registered[1]
 
 
@@ -117,8 +117,8 @@ async def _share(users: Users, patient: bytes, first: dict[str, bytes], *, has_o
     if has_other:
         await _await_height(await users.session(OTHER, OTHER), max(shared["height"], height))
         gateway, cardiologist, reader = [
-            (await users.session(each, OTHER)).api
-            for each in (OTHER, "demo-cardiologist", "demo-emergency-doctor")
+            (await users.session(user, OTHER)).api
+            for user in (OTHER, "demo-cardiologist", "demo-emergency-doctor")
         ]
         subject = {"reference": f"Patient/{patient.hex()}"}
         visits = bundle(list(history_at(OTHER, subject, dt.datetime.now(dt.UTC))))

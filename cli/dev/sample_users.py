@@ -86,7 +86,9 @@ def app_request(network: Testnet) -> str:
         "response_type": "code",
         "client_id": network.load_wallet(_APP).principal.hex(),
         "redirect_uri": f"{api}/app/",
-        "scope": " ".join(("offline_access", *(f"patient/{each}.rs" for each in types))),
+        "scope": " ".join(
+            ("offline_access", *(f"patient/{resource_type}.rs" for resource_type in types))
+        ),
         "state": "sample",
         "aud": f"{api}/fhir/R4",
         "code_challenge": "A" * 43,

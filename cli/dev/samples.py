@@ -53,7 +53,9 @@ PRODUCT: Final = names.gtin(10_200)
 """The GTIN of the sample packs. It differs from those in the demos and docs, to avoid conflicts."""
 PATIENT: Final = "bed 7"
 """Hospital A's own identifier for the patient who received a pack of the recalled lot."""
-_PARTIES: Final = {names.gln(each): each for each in (MANUFACTURER, WHOLESALER, HOSPITAL, OTHER)}
+_PARTIES: Final = {
+    names.gln(member): member for member in (MANUFACTURER, WHOLESALER, HOSPITAL, OTHER)
+}
 _CHILLED: Final = names.gtin(10_201)
 PRODUCTS: Final = (
     ProductRegister(
@@ -125,7 +127,9 @@ async def load_samples(network: Testnet) -> None:
     that the web app's start page offers."""
     async with AsyncExitStack() as stack:
         users = Users(network, stack)
-        enrolled = asyncio.gather(*(_enroll(users, each) for each in (HOSPITAL, OTHER, WHOLESALER)))
+        enrolled = asyncio.gather(
+            *(_enroll(users, member) for member in (HOSPITAL, OTHER, WHOLESALER))
+        )
         (patient, duplicate, keyless), recall = await asyncio.gather(
             load_care(users, enrolled), _load_goods(users, enrolled)
         )
@@ -149,7 +153,7 @@ async def load_samples(network: Testnet) -> None:
         "keyless": keyless.hex(),
         "card": card_code(patient, patient_card.encryption_key),
         "packs": {state: pack.barcode for state, pack in PACKS.items()},
-        "cases": [f"(00){each.removeprefix('00/')}" for each in CASES],
+        "cases": [f"(00){case.removeprefix('00/')}" for case in CASES],
         "scarce": f"01/{SCARCE}",
         "recall": recall.hex(),
         "recipient": PATIENT,
@@ -183,7 +187,7 @@ def _start_page(
             role: {"name": name, "key": link_key(network.load_wallet(file))}
             for role, (file, name) in people.items()
         },
-        "names": sorted({each.family for each in PEOPLE if each.hospital == hospital}),
+        "names": sorted({person.family for person in PEOPLE if person.hospital == hospital}),
     }
 
 
@@ -220,8 +224,8 @@ async def _load_goods(users: Users, enrolled: Awaitable[object]) -> bytes:
         now_ms() - days * DAY_MS for days in (9, 7, 6, 5, 4, 1)
     )
     expired, warm = [PACKS["expired"].name], [PACKS["warm"].name]
-    direct = [each.name for each in PACKS.values() if each.name not in expired + warm]
-    rest = [each.name for each in _ELSEWHERE]
+    direct = [pack.name for pack in PACKS.values() if pack.name not in expired + warm]
+    rest = [pack.name for pack in _ELSEWHERE]
     lots: dict[tuple[str, dt.date], list[str]] = {}
     for pack in (*PACKS.values(), *_ELSEWHERE):
         lots.setdefault((pack.lot, pack.expiry), []).append(pack.name)
@@ -293,7 +297,7 @@ def _readings(start_ms: int) -> events.Event:
         events.measuring(WHOLESALER, _CASE, _LOGGER, (str(value), str(value)), (ms, ms + HOUR_MS))
         for value, ms in zip(_CELSIUS, count(start_ms, HOUR_MS))
     ]
-    return hourly[-1] | {"sensorElementList": [each["sensorElementList"][0] for each in hourly]}
+    return hourly[-1] | {"sensorElementList": [event["sensorElementList"][0] for event in hourly]}
 
 
 async def _submit(
@@ -308,13 +312,13 @@ async def _submit(
     if made:
         key = await ApiLedger(session).write_key(None, builder)
         # Without an ID, every member would have to compute each event's hash.
-        named = [each | {"eventID": uuid.uuid4().urn} for each in made]
+        named = [event | {"eventID": uuid.uuid4().urn} for event in made]
         parsed = parse_document(json.dumps(events.document(named, now_ms())).encode()).events
         for raw, event in zip(made, parsed, strict=True):
             # Goods without serial numbers go to a ward.
             is_given = raw["bizStep"] == "dispensing" and "quantityList" not in raw
             options = CaptureOptions(patient=PATIENT if is_given else None, no_patient=not is_given)
-            for each in plan([event], options, builder.sender):
-                facts = partial(each.action, each.parsed(), parties=_PARTIES, hidden={})
-                add_event(builder, EventToCapture(each.id, each.document, facts), key)
+            for planned in plan([event], options, builder.sender):
+                facts = partial(planned.action, planned.parsed(), parties=_PARTIES, hidden={})
+                add_event(builder, EventToCapture(planned.id, planned.document, facts), key)
     await session.commit(builder)

@@ -303,7 +303,7 @@ def _bring_up(
 
 
 def _highest_block(network: Testnet) -> int:
-    return max(each.height or 0 for each in asyncio.run(node_statuses(network)))
+    return max(status.height or 0 for status in asyncio.run(node_statuses(network)))
 
 
 def _run_in_foreground(
@@ -347,7 +347,7 @@ def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
     if (mllp := network.node(HOSPITAL).mllp) is not None:
         advice += f"\n{HOSPITAL} receives HL7 v2 messages at {mllp}"
     print_document(
-        {"nodes": [each.document() for each in statuses]},
+        {"nodes": [status.document() for status in statuses]},
         f"The web app is at {network.node(HOSPITAL).api}/app\n{advice}\n"
         f"To list the nodes, run: {program} ps{directory}",
     )
@@ -372,18 +372,18 @@ def _print_nodes(statuses: list[NodeStatus], faults: list[str]) -> None:
     titles = ("node", "role", "pid", "state", "api", "mllp", "height", "block", "view", "primary")
     rows = [
         (
-            each.node.name,
-            each.node.role,
-            each.pid or "-",
-            each.state,
-            each.node.api,
-            each.node.mllp or "-",
-            "-" if each.height is None else each.height,
-            (each.block_hash or "-")[:16],
-            "-" if each.view is None else each.view,
-            each.primary or "-",
+            status.node.name,
+            status.node.role,
+            status.pid or "-",
+            status.state,
+            status.node.api,
+            status.node.mllp or "-",
+            "-" if status.height is None else status.height,
+            (status.block_hash or "-")[:16],
+            "-" if status.view is None else status.view,
+            status.primary or "-",
         )
-        for each in statuses
+        for status in statuses
     ]
     lines = [table(titles, rows), *(f"fault: {fault}" for fault in faults)]
     nodes = [status.document() for status in statuses]

@@ -51,7 +51,8 @@ def data_files(root: Path) -> dict[Path, str]:
     # Download tools link to files in subfolders, which must not be read twice.
     found = {file.resolve() for file in _files_below(root) if _DATA.fullmatch(file.name)}
     return {
-        it: str(it.relative_to(root)) if root in it.parents else it.name for it in sorted(found)
+        file: str(file.relative_to(root)) if root in file.parents else file.name
+        for file in sorted(found)
     }
 
 

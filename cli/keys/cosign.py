@@ -76,7 +76,7 @@ async def sign_draft(
     own = card(wallet)
     await remote.post("card", own)
     print_progress(f"Tell the other person your fingerprint: {fingerprint(own)}")
-    draft = await remote.wait_for(lambda each: each.draft)
+    draft = await remote.wait_for(lambda cosigning: cosigning.draft)
     if not fits(opened, own, draft.action):
         raise VerificationFailed(
             "the transaction to sign does not match the co-signing link; nothing was signed",
@@ -101,7 +101,7 @@ async def sign_draft(
     await remote.post("signature", Cosignature(signature))
     if not isinstance(draft.action, ProxyAppoint):
         print_progress("Waiting for a privacy officer. Keep the wallet even if this times out.")
-    return await remote.wait_for(lambda each: each.effective_ms)
+    return await remote.wait_for(lambda cosigning: cosigning.effective_ms)
 
 
 def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:

@@ -43,13 +43,13 @@ async def list_command(session: Session, patient: bytes | None, member: str | No
         found = session.api.items(endpoints.IDENTITY_CHANGES, session.patient(patient))
     print_list(
         "changes",
-        [entry_document(each, details=_details(each)) async for each in found],
+        [entry_document(change, details=_details(change)) async for change in found],
         change="id",
         kind="kind",
         details="details",
-        proposer=lambda each: each["proposer"]["principal"],
+        proposer=lambda row: row["proposer"]["principal"],
         status="status",
-        due=lambda each: format_time(each["due_ms"] if each["status"] == "waiting" else None),
+        due=lambda row: format_time(row["due_ms"] if row["status"] == "waiting" else None),
     )
 
 
@@ -64,8 +64,9 @@ def _details(listed: ListedChange) -> str:
     if entry.undoes_join:
         return f"undoes the join of {entry.patients[1].hex()}"
     corrected = (
-        f", name or birth date changed by {each.principal.hex()} at {format_time(each.signed_ms)}"
-        for each in entry.corrections
+        f", name or birth date changed by {correction.principal.hex()} "
+        f"at {format_time(correction.signed_ms)}"
+        for correction in entry.corrections
     )
     return f"{moved} {entry.patients[1].hex()}{''.join(corrected)}"
 
@@ -95,7 +96,7 @@ async def cancel(session: Session, change: bytes) -> None:
     changes = session.api.items(endpoints.IDENTITY_CHANGES, owner_of(change))
     text, status = f"recorded at height {made['height']}", None
     with suppress(ApiError):  # The sender may not be allowed to list the patient's changes.
-        status = {each.id: each.entry.status async for each in changes}.get(change)
+        status = {listed.id: listed.entry.status async for listed in changes}.get(change)
     if status == "waiting":
         text += (
             f"; the keys work until a second person runs: medlock identity cancel {change.hex()}"
@@ -118,11 +119,11 @@ async def complete(session: Session, *, change: bytes, yes: bool) -> None:
     who would gain access.
     """
     if session.wallet.kind == "patient" and not yes:
-        async for each in session.api.items(endpoints.IDENTITY_CHANGES, session.wallet.principal):
-            if each.id == change and each.entry.kind == "join":
-                readers = await _gaining_access(session, each.entry.patients[1])
+        async for listed in session.api.items(endpoints.IDENTITY_CHANGES, session.wallet.principal):
+            if listed.id == change and listed.entry.kind == "join":
+                readers = await _gaining_access(session, listed.entry.patients[1])
                 raise InvalidArgument(
-                    f"this join opens your record at {each.entry.organization} to {readers}",
+                    f"this join opens your record at {listed.entry.organization} to {readers}",
                     fix="to agree, run the command again with --yes",
                 )
     await _decide(session, change, IdentityComplete(change))
@@ -133,12 +134,14 @@ async def _gaining_access(session: Session, card: bytes) -> str:
     if card != session.wallet.principal:
         return f"the card {card.hex()}, its proxies and everyone whom it permits"
     readers = ["you"]
-    async for each in session.api.items(endpoints.CONSENTS, card):
-        if each.entry.effect == "permit" and each.status in {"active", "scheduled"}:
-            member, one = each.grantee.organization, each.grantee.clinician
-            readers.append(member if one is None else f"{one.hex()} of {member}")
+    async for consent in session.api.items(endpoints.CONSENTS, card):
+        if consent.entry.effect == "permit" and consent.status in {"active", "scheduled"}:
+            member, clinician = consent.grantee.organization, consent.grantee.clinician
+            readers.append(member if clinician is None else f"{clinician.hex()} of {member}")
     proxies = session.api.items(endpoints.PROXIES, card)
-    readers += [f"your proxy {each.id.hex()}" async for each in proxies if each.status != "ended"]
+    readers += [
+        f"your proxy {proxy.id.hex()}" async for proxy in proxies if proxy.status != "ended"
+    ]
     return ", ".join(dict.fromkeys(readers))
 
 

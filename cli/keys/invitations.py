@@ -59,14 +59,14 @@ async def submit_cosigned(
     print_progress(opened.link)
     remote = CosigningApi(session.api, opened.code)
     try:
-        card = await remote.wait_for(lambda each: each.card)
+        card = await remote.wait_for(lambda cosigning: cosigning.card)
         _check_fingerprint(card, expected)
         action = action_for(card, (await remote.read()).enrolled)
         now_ms = await session.signing_ms()
         draft = Draft(os.urandom(NONCE_BYTES), now_ms + DRAFT_VALIDITY_MS, action)
         await remote.post("draft", draft)
         print_progress("Waiting for the other person's signature.")
-        signature = await remote.wait_for(lambda each: each.signature)
+        signature = await remote.wait_for(lambda cosigning: cosigning.signature)
         builder = session.api.builder()
         builder.add(draft.action)
         builder.add_approval(

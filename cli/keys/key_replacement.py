@@ -48,7 +48,7 @@ async def replace_own_keys(
                 why="the gateway would keep signing with the old key",
                 fix="run `medlock principal rotate-key --gateway --as ADMINISTRATOR`",
             )
-        pending = _update(endpoint.unlocked, lambda it: with_pending_keys(it, os.urandom))
+        pending = _update(endpoint.unlocked, lambda wallet: with_pending_keys(wallet, os.urandom))
         print_progress(
             "The new keys are saved in the wallet. If this command is interrupted, run it again."
         )
@@ -140,16 +140,20 @@ async def replace_organization_key(
     service = unlock_wallet(options)
     if service.wallet.organization != member or service.wallet.kind != "service":
         raise InvalidArgument(f"--service-wallet is not a service wallet of {member}")
-    (current,) = [each.encryption_key for each in await session.api.members() if each.id == member]
+    (current,) = [
+        organization.encryption_key
+        for organization in await session.api.members()
+        if organization.id == member
+    ]
     pending = _update(
         service,
-        lambda it: with_pending_organization_key(
-            activate_organization_key(it, current), os.urandom
+        lambda wallet: with_pending_organization_key(
+            activate_organization_key(wallet, current), os.urandom
         ),
     )
     new_key = pending.organization_keys[-1].public
     made = await submit(new_key)
-    _update(service, lambda it: activate_organization_key(it, new_key))
+    _update(service, lambda wallet: activate_organization_key(wallet, new_key))
     return made
 
 
@@ -168,7 +172,10 @@ async def gateway_service(session: Session) -> bytes | None:
             if error.status == HTTPStatus.FORBIDDEN:
                 raise
             return None
-    if any(each.id == member and each.node for each in await session.api.members()):
+    if any(
+        organization.id == member and organization.node
+        for organization in await session.api.members()
+    ):
         raise InvalidArgument(
             f"the selected node does not belong to {member}",
             why="only the organization's own node knows whether its gateway is using the keys",

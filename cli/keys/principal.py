@@ -95,14 +95,17 @@ async def list_command(session: Session) -> None:
         if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
             raise
         known = []
-    names = {each["id"]: each["name"] for each in known}
+    names = {principal["id"]: principal["name"] for principal in known}
     staff = session.api.items(endpoints.STAFF, session.wallet.organization)
-    found = [{**to_document(each), "name": names.get(each.id.hex())} async for each in staff]
+    found = [
+        {**to_document(principal), "name": names.get(principal.id.hex())}
+        async for principal in staff
+    ]
     print_list(
         "staff",
-        sorted(found, key=lambda each: (each["kind"], each["name"] or "")),
+        sorted(found, key=lambda row: (row["kind"], row["name"] or "")),
         principal="id",
-        kind=lambda each: " ".join((each["kind"], *each["purposes"])),
+        kind=lambda row: " ".join((row["kind"], *row["purposes"])),
         signs_in_with=_sign_in_method,
         name="name",
     )

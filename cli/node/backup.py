@@ -76,9 +76,13 @@ def create(file: Path, path: Path, passphrase_file: Path) -> None:
     made = backups.collect(directory, config, time.time_ns() // 1_000_000)
     _open_keys(made)  # A backup whose keys do not open would be useless.
     backups.write_backup(file, made, passphrase)
-    for each in backups.configured_files(directory, config):
-        if each != config.keys_passphrase_file and not backups.is_inside(each, directory):
-            print_progress(f"Warning: {each} is outside {path}, so the backup does not have it.")
+    for configured in backups.configured_files(directory, config):
+        if configured != config.keys_passphrase_file and not backups.is_inside(
+            configured, directory
+        ):
+            print_progress(
+                f"Warning: {configured} is outside {path}, so the backup does not have it."
+            )
     if made.database_problem is not None:
         problem = DatabaseProblem(made.database_problem)
         raise BackupIncomplete(
@@ -151,9 +155,11 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
             raise BackupIncomplete(fix="use a backup that was made while the database worked")
     else:
         config = backups.restore_files(directory, found)
-        for each in backups.configured_files(directory, config):
-            if not os.access(each, os.R_OK):
-                print_progress(f"Warning: {each} is missing or unreadable, and the node needs it.")
+        for configured in backups.configured_files(directory, config):
+            if not os.access(configured, os.R_OK):
+                print_progress(
+                    f"Warning: {configured} is missing or unreadable, and the node needs it."
+                )
     with directory.lock(""):
         try:
             if any(found.entries.values()):
@@ -225,7 +231,7 @@ class _Keys:
         self.wallets: dict[str, Wallet] = {}
         if raw := files.get(f"keys/{NODE_KEYS}"):
             node = decrypt_node_keys(Path("keys", NODE_KEYS), raw, passphrase)
-            self.held[_CONSENSUS] = {each.public for each in node.consensus}
+            self.held[_CONSENSUS] = {key.public for key in node.consensus}
             self.held[_TRANSPORT] = {node.transport.certificate_der}
         if raw := files.get(f"keys/{VAULT_KEY}"):
             self.held[VAULT_KEY] = {unlock("medlock-gateway", raw, passphrase)}
@@ -240,9 +246,9 @@ class _Keys:
                     self.held[name] = {raw}
                     continue
                 seeds = (wallet.signing_seed, *wallet.pending_signing_seeds)
-                self.held[_SIGNING.format(name)] = {SigningKey(each).public for each in seeds}
+                self.held[_SIGNING.format(name)] = {SigningKey(seed).public for seed in seeds}
         if service := self.wallets.get(SERVICE_WALLET):
-            self.held[_ORGANIZATION] = {each.public for each in service.organization_keys}
+            self.held[_ORGANIZATION] = {key.public for key in service.organization_keys}
 
     def lacking(self, needed: Mapping[str, set[object]]) -> Iterator[str]:
         return (name for name, keys in needed.items() if not keys <= self.held.get(name, set()))
@@ -274,7 +280,7 @@ async def _replaced(keys: _Keys, address: Address) -> list[str]:
                 raise
             current[_SIGNING.format(name)] = {None}
             continue
-        member = next(each for each in members if each.id == wallet.organization)
+        member = next(member for member in members if member.id == wallet.organization)
         current[_SIGNING.format(name)] = {entry.signing_keys[-1].public_key}
         current[_ORGANIZATION] = {member.encryption_key}
         if member.node is not None:
@@ -286,7 +292,7 @@ async def _replaced(keys: _Keys, address: Address) -> list[str]:
 
 
 def _print(content: Backup, advice: str) -> None:
-    counts = {namespace: len(each) for namespace, each in content.entries.items()}
+    counts = {namespace: len(entries) for namespace, entries in content.entries.items()}
     document = {"time_ms": content.time_ms, "files": list(content.files), "gateway": counts}
     document["unfinished_jobs"] = content.unfinished_jobs
     shown = {"created": format_time(content.time_ms), "files": ", ".join(content.files)}

@@ -112,7 +112,7 @@ def _plain(value: object) -> str:
         case Sender():
             return value.certificate or str(value.application)
         case dict():
-            return ", ".join(f"{name}={_plain(each)}" for name, each in value.items()) or "-"
+            return ", ".join(f"{name}={_plain(setting)}" for name, setting in value.items()) or "-"
         case tuple():
             return ", ".join(value) or "-"
         case _:

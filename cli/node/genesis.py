@@ -102,8 +102,10 @@ def member_document(member: Member) -> dict[str, Any]:
 def prefix_lines(members: list[dict[str, Any]], name: str) -> list[str]:
     """Returns a line such as "GS1 prefixes of ORG: 0614141" for each of `members` that has any.
     `name` is the dict key under which each member's ID is stored."""
-    held = [each for each in members if each["gs1_prefixes"]]
-    return [f"GS1 prefixes of {each[name]}: {', '.join(each['gs1_prefixes'])}" for each in held]
+    held = [member for member in members if member["gs1_prefixes"]]
+    return [
+        f"GS1 prefixes of {member[name]}: {', '.join(member['gs1_prefixes'])}" for member in held
+    ]
 
 
 def _check_own_card(found: Genesis, directory: Directory) -> None:
@@ -130,7 +132,7 @@ def _document(found: Genesis) -> dict[str, Any]:
         "chain_id": found.chain_id,
         "genesis_hash": found.hash.hex(),
         "fingerprint": fingerprint(found.hash),
-        "members": [member_document(each) for each in found.members],
+        "members": [member_document(member) for member in found.members],
         "validators": list(found.validators.members),
         "quorum": found.validators.quorum,
         "parameters": asdict(found.parameters),
@@ -145,8 +147,13 @@ def _summary(document: dict[str, Any]) -> str:
         "quorum": document["quorum"],
     }
     rows = [
-        (each["org"], each["role"], ", ".join(each["addresses"]) or "-", each["fingerprint"])
-        for each in document["members"]
+        (
+            member["org"],
+            member["role"],
+            ", ".join(member["addresses"]) or "-",
+            member["fingerprint"],
+        )
+        for member in document["members"]
     ]
     members = table(("member", "role", "node", "fingerprint of its card"), rows)
     return "\n".join([lines(head), "", members, *prefix_lines(document["members"], "org")])

@@ -46,10 +46,10 @@ def convert(file: Path, name: str, path: Path) -> None:
         ) from None
     entries: list[Value] = [
         {"fullUrl": placeholder, "resource": resource}
-        for each in (*(person.patient for person in result.persons), *result.resources)
-        for placeholder, resource in apply(each, None, {}).items()
+        for change in (*(person.patient for person in result.persons), *result.resources)
+        for placeholder, resource in apply(change, None, {}).items()
     ]
-    warnings = [f"{each} ({each.code})" for each in result.warnings]
+    warnings = [f"{warning} ({warning.code})" for warning in result.warnings]
     if wants_json():
         document: Value = {"event": result.event, "entries": entries, "warnings": [*warnings]}
         print_content(canonical(document) + b"\n")
@@ -75,12 +75,12 @@ async def messages(session: Session, patient: bytes) -> None:
     while page["next"]:
         page = await session.api.get_json(path, {"after": page["next"]})
         found += page["items"]
-    found.sort(key=lambda each: each["stored_ms"])
+    found.sort(key=lambda message: message["stored_ms"])
     if wants_json() or not found:
         print_document({"messages": found}, "no messages")
         return
-    for each in found:
-        print_content(b"\n".join(b64decode(each["data"]).splitlines()) + b"\n\n")
+    for message in found:
+        print_content(b"\n".join(b64decode(message["data"]).splitlines()) + b"\n\n")
 
 
 @hl7.command()
@@ -97,7 +97,11 @@ async def remap(session: Session, patient: bytes) -> None:
         f"messages mapped         {done['messages']}",
         f"messages missing        {done['missing']}",
         f"new resources left out  {done['left_out']}",
-        *(f"{outcome} {each}" for outcome in ("changed", "skipped") for each in done[outcome]),
-        *(f"rejected message {each['id']} ({each['code']})" for each in done["rejected"]),
+        *(
+            f"{outcome} {reference}"
+            for outcome in ("changed", "skipped")
+            for reference in done[outcome]
+        ),
+        *(f"rejected message {message['id']} ({message['code']})" for message in done["rejected"]),
     ]
     print_document(done, "\n".join(lines))

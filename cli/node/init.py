@@ -328,7 +328,7 @@ class _Setup:
 
     def _is_founder(self) -> bool:
         founders = () if self.genesis is None else self.genesis.members
-        return any(each.id == self.org for each in founders)
+        return any(founder.id == self.org for founder in founders)
 
     def _create_directory(self) -> Passphrase:
         """Creates the empty directory, and returns the passphrase for its keys."""

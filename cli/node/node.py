@@ -117,7 +117,7 @@ def find_peers(options: ConnectionOptions) -> None:
                 check_store(store, found.checkpoint)
         directory.save_members(found)
     height, block_hash = found.checkpoint.header.height, found.checkpoint.header.hash.hex()
-    nodes = [each.id for each in found.members if each.node is not None]
+    nodes = [member.id for member in found.members if member.node is not None]
     print_document(
         {"height": height, "block_hash": block_hash, "nodes": nodes},
         f"saved the checkpoint {height}:{block_hash}\n"
@@ -348,9 +348,9 @@ class _Announcer:
             return sign_readiness(statement, key, session.network.genesis_hash)
         async with self.own.connect() as (api, _):
             shown = (await api.get(endpoints.READINESS)).readiness
-        for each in shown:
-            if each.readiness.consensus_key == key.public:
-                return each
+        for signed_statement in shown:
+            if signed_statement.readiness.consensus_key == key.public:
+                return signed_statement
         raise ConsensusKeyNotLoaded(f"the running node has not loaded the key {key.public.hex()}")
 
 

@@ -163,12 +163,15 @@ def _confirm(
     `confirmed` is true. Returns the statement's details for the JSON output."""
     checkpoint, adopted = statement.checkpoint, adopted_by(statement)
     header, survivors = checkpoint.recoveries[-1].header, checkpoint.recoveries[-1].survivors
-    steps = [each for each in checkpoint.lineage if each.header.height < header.height]
+    steps = [step for step in checkpoint.lineage if step.header.height < header.height]
     before = ValidatorSet.decode(steps[-1].validators) if steps else genesis.validators
-    gone = [each for each in before.members if each not in survivors]
-    certificates = (*(each.certificate for each in checkpoint.lineage), checkpoint.certificate)
+    gone = [member for member in before.members if member not in survivors]
+    certificates = (*(step.certificate for step in checkpoint.lineage), checkpoint.certificate)
     signers = [
-        name for each in certificates if each.block_hash == header.hash for name in each.signers
+        name
+        for certificate in certificates
+        if certificate.block_hash == header.hash
+        for name in certificate.signers
     ]
     for earlier in checkpoint.recoveries[:-1]:
         print_progress(f"Earlier statement {earlier.header.height}:{earlier.header.hash.hex()}")

@@ -147,7 +147,7 @@ def _print_status(document: dict[str, Any], *, shows_all: bool) -> None:
         if "keys" in document["gateway"]:
             shown["gateway"]["keys"] = _keys(document["gateway"]["keys"])
         if senders := document["gateway"].get("hl7v2"):
-            shown["gateway"]["hl7v2"] = {name: _sender(each) for name, each in senders.items()}
+            shown["gateway"]["hl7v2"] = {name: _sender(report) for name, report in senders.items()}
         if progress := shown["gateway"].pop("rebuild", None):
             shown["gateway"]["rebuild"] = rebuild_text(progress)
         if not shows_all:
@@ -172,8 +172,9 @@ def _sender(report: dict[str, Any]) -> dict[str, Any]:
         "last_message": format_time(report["last_message_ms"]),
         "messages": ", ".join(f"{name} {count}" for name, count in report["counts"].items()),
         "rejections": [
-            format_time(each["time_ms"]) + " {control_id}: {outcome} [{code}]".format_map(each)
-            for each in report["rejections"]
+            format_time(rejection["time_ms"])
+            + " {control_id}: {outcome} [{code}]".format_map(rejection)
+            for rejection in report["rejections"]
         ],
     }
 
@@ -209,9 +210,9 @@ def evidence(options: ConnectionOptions) -> None:
     """
     document = _get(options, "/v1/evidence")
     rows = [
-        [each[name] for name in ("member", "kind", "height", "view")]
-        + [vote["block_hash"][:16] for vote in each["votes"]]
-        for each in document["evidence"]
+        [evidence[name] for name in ("member", "kind", "height", "view")]
+        + [vote["block_hash"][:16] for vote in evidence["votes"]]
+        for evidence in document["evidence"]
     ]
     titles = ("member", "vote", "height", "view", "first block", "second block")
     print_document(document, table(titles, rows, empty="no equivocation has been detected"))
@@ -242,16 +243,18 @@ def _short(value: object) -> object:
 def _reasons(document: dict[str, Any], name: str = "reasons") -> list[str]:
     """Returns one line for each entry of the list `name` in a node's status `document`: either the
     reasons why the node is not ready, or its warnings."""
-    return [f"{each['code']}: {each['cause']}; {each['fix']}" for each in document[name]]
+    return [
+        f"{problem['code']}: {problem['cause']}; {problem['fix']}" for problem in document[name]
+    ]
 
 
 def _rules(found: dict[str, Any]) -> list[str]:
     """Formats the `rules` field of a node's status as lines: the active rules version, then the
     software version and highest supported rules version of each node that has reported them."""
     nodes = [
-        "{member}: Medlock {software}, rules up to version {rules_version}".format_map(each)
-        for each in found["nodes"]
-        if each["software"] is not None
+        "{member}: Medlock {software}, rules up to version {rules_version}".format_map(node)
+        for node in found["nodes"]
+        if node["software"] is not None
     ]
     return [rules_summary(found), *nodes]
 
@@ -259,9 +262,9 @@ def _rules(found: dict[str, Any]) -> list[str]:
 def _tables(document: dict[str, Any]) -> list[str]:
     """Returns a usage line for each non-empty queue or cache in a node's status `document`."""
     return [
-        f"{each['name']}: {each['used']} of {each['limit']}"
-        for each in document["tables"]
-        if each["used"]
+        f"{table['name']}: {table['used']} of {table['limit']}"
+        for table in document["tables"]
+        if table["used"]
     ]
 
 
@@ -298,11 +301,11 @@ def _failures(gateway: dict[str, Any]) -> list[str]:
     one per line. `gateway` is the gateway's section of the node status."""
     failures = gateway["failures"]
     found = [
-        f"{each['consumer']} at height {each['height']}"
-        + ("" if each["transaction"] is None else f", transaction {each['transaction']}")
-        + ("" if each["action"] is None else f", action {each['action']}")
-        + f": {each['error']}, attempts: {each['attempts']}"
-        for each in failures["first"]
+        f"{failure['consumer']} at height {failure['height']}"
+        + ("" if failure["transaction"] is None else f", transaction {failure['transaction']}")
+        + ("" if failure["action"] is None else f", action {failure['action']}")
+        + f": {failure['error']}, attempts: {failure['attempts']}"
+        for failure in failures["first"]
     ]
     more = failures["count"] - len(found)
     return [*found, f"and {more} more"] if more else found

@@ -112,19 +112,19 @@ async def requests_command(session: Session, patient: bytes | None) -> None:
     at_ms = await ledger_ms(api)
     requests = [
         entry_document(
-            each,
-            about=await format_categories(each.entry.categories, owner, session, permits=True),
-            note=await decrypt_note(session, owner, each.entry.note),
-            decision=_decision(each.entry, at_ms),
+            request,
+            about=await format_categories(request.entry.categories, owner, session, permits=True),
+            note=await decrypt_note(session, owner, request.entry.note),
+            decision=_decision(request.entry, at_ms),
         )
-        for owner, each in found
+        for owner, request in found
     ]
     print_list(
         "requests",
         requests,
         request="id",
         organization="organization",
-        purposes=lambda each: [PURPOSES[purpose] for purpose in each["purposes"]],
+        purposes=lambda row: [PURPOSES[purpose] for purpose in row["purposes"]],
         categories="about",
         requested="requested_ms",
         decision="decision",
@@ -183,16 +183,16 @@ async def decide(  # noqa: PLR0913 - one parameter per option
         patient = await _consenting_id(session, owner_of(request))
         links = (await session.api.get(endpoints.IDENTITY, patient)).linked
         own = {
-            it.linked: it.own
+            pair.linked: pair.own
             for link in links
             if link.id == owner_of(request)
-            for it in link.categories
+            for pair in link.categories
         }
         provision = Provision(
             "permit",
             purposes or entry.purposes,
             await session.categories(patient, categories)
-            or tuple(own.get(each, each) for each in entry.categories),
+            or tuple(own.get(category, category) for category in entry.categories),
             valid_until_ms=until_ms or entry.valid_until_ms,
         )
         grantee = clinician or organization_owner(entry.organization)
@@ -218,11 +218,12 @@ async def _consenting_id(session: Session, patient: bytes) -> bytes:
         return own
     at_ms = await ledger_ms(api)
     appointing = {
-        each.patient
-        async for each in api.items(endpoints.APPOINTMENTS, own)
-        if is_active(each.appointment, at_ms) and "consent" in each.appointment.permissions
+        appointed.patient
+        async for appointed in api.items(endpoints.APPOINTMENTS, own)
+        if is_active(appointed.appointment, at_ms)
+        and "consent" in appointed.appointment.permissions
     }
-    return next((each for each in governors if each in appointing), patient)
+    return next((governor for governor in governors if governor in appointing), patient)
 
 
 @access.command()
@@ -266,15 +267,15 @@ async def log(
         staff = session.api.items(
             endpoints.STAFF_ACCESSES, organization, actor=actor, from_=from_ms, until=until_ms
         )
-        found = [each async for each in staff]
+        found = [access async for access in staff]
     else:
         listed = await session.api.person_items(endpoints.ACCESSES, session.patient(patient))
         found = [
-            each
-            for _, each in sorted(listed, key=lambda row: row[1].logged_ms)
-            if actor in {None, each.entry.actor}
-            and (from_ms or 0) <= each.logged_ms
-            and (until_ms is None or each.logged_ms < until_ms)
+            access
+            for _, access in sorted(listed, key=lambda row: row[1].logged_ms)
+            if actor in {None, access.entry.actor}
+            and (from_ms or 0) <= access.logged_ms
+            and (until_ms is None or access.logged_ms < until_ms)
         ]
     await _print_accesses(session, found, "no accesses")
 
@@ -286,7 +287,7 @@ async def disputes(session: Session) -> None:
     if session.wallet.organization is None:
         raise InvalidArgument("only an organization's auditors can list disputes")
     found = session.api.items(endpoints.OPEN_DISPUTES, session.wallet.organization)
-    await _print_accesses(session, [each async for each in found], "no open disputes")
+    await _print_accesses(session, [access async for access in found], "no open disputes")
 
 
 @access.command()
@@ -321,45 +322,47 @@ async def _print_accesses(session: Session, found: Iterable[ListedAccess], empty
     names: dict[bytes, str | None] = {}
     print_list(
         "accesses",
-        [await _document(session, each, names) for each in found],
+        [await _document(session, access, names) for access in found],
         empty,
         access="id",
         time="logged_ms",
         who="who",
-        purpose=lambda each: PURPOSES[each["purpose"]],
-        basis=lambda each: each["basis"] + (" (flagged)" if each["flagged"] else ""),
+        purpose=lambda row: PURPOSES[row["purpose"]],
+        basis=lambda row: row["basis"] + (" (flagged)" if row["flagged"] else ""),
         what="what",
-        disputed=lambda each: each["dispute"] and each["dispute"]["status"],
+        disputed=lambda row: row["dispute"] and row["dispute"]["status"],
     )
 
 
 async def _document(
-    session: Session, each: ListedAccess, names: dict[bytes, str | None]
+    session: Session, access: ListedAccess, names: dict[bytes, str | None]
 ) -> dict[str, Any]:
-    """Converts the access log entry `each` to JSON. `names` caches the decrypted name of each
+    """Converts the access log entry `access` to JSON. `names` caches the decrypted name of each
     reader, by the hash of the note that contains it, or else by the ID of a service's user."""
-    entry, patient = each.entry, owner_of(each.id)
-    note = each.reader.name
+    entry, patient = access.entry, owner_of(access.id)
+    note = access.reader.name
     # A reader's name is sealed only to the patient and their proxies.
     if note is not None and note not in names and session.wallet.organization is None:
         names[note] = await decrypt_note(session, patient, note)
     name = None if note is None else names.get(note)
     if entry.user is not None and session.wallet.kind == "auditor":
         if entry.named not in names and entry.organization == session.wallet.organization:
-            names[entry.named] = await session.api.user_name(each.id)
+            names[entry.named] = await session.api.user_name(access.id)
         name = names.get(entry.named)
     return entry_document(
-        each,
+        access,
         patient=patient.hex(),
-        logged_ms=each.logged_ms,
-        who=_describe_reader(each, name, session.wallet),
+        logged_ms=access.logged_ms,
+        who=_describe_reader(access, name, session.wallet),
         name=name,
-        kind=each.reader.kind,
+        kind=access.reader.kind,
         what=await _extent(session, patient, entry),
         deferred=entry.had_no_quorum,
         flagged=entry.flagged,
         reads=entry.reads,
-        dispute=None if each.dispute is None else await _dispute(session, patient, each.dispute),
+        dispute=None
+        if access.dispute is None
+        else await _dispute(session, patient, access.dispute),
     )
 
 
@@ -374,16 +377,16 @@ async def _extent(session: Session, patient: bytes, entry: AccessEntry) -> str:
     return "name, birth date, number and this log" if entry.basis == "lookup" else "no records"
 
 
-def _describe_reader(each: ListedAccess, name: str | None, wallet: Wallet) -> str:
-    """Describes the reader in the access log entry `each`, for the user of `wallet`. A patient or
+def _describe_reader(access: ListedAccess, name: str | None, wallet: Wallet) -> str:
+    """Describes the reader in the access log entry `access`, for the user of `wallet`. A patient or
     proxy sees the reader's `name`, whereas staff see the reader's principal ID."""
-    if each.entry.actor == wallet.principal and each.entry.user is None:
+    if access.entry.actor == wallet.principal and access.entry.user is None:
         return "you"
-    role = f"{READERS[each.reader.kind]} {each.reader.organization or ''}".strip()
+    role = f"{READERS[access.reader.kind]} {access.reader.organization or ''}".strip()
     if wallet.organization is not None:
-        role = f"{each.entry.actor.hex()}, {role}"
-    if each.entry.user is not None:
-        user = f"user {each.entry.user.hex()}" if name is None else one_line(name)
+        role = f"{access.entry.actor.hex()}, {role}"
+    if access.entry.user is not None:
+        user = f"user {access.entry.user.hex()}" if name is None else one_line(name)
         return f"{user}, through {role}"
     return role if name is None else f"{one_line(name)}, {role}"
 

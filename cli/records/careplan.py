@@ -66,8 +66,8 @@ _CATEGORY = click.option(
 
 def _read_plan(_context: click.Context, _argument: click.Parameter, file: Path) -> bytes:
     """Returns the only CarePlan in `file` as canonical JSON. This is a click callback."""
-    resources = [each for _, each in read_entries(read_bounded(file, DOCUMENT_BYTES_MAX))]
-    if [each["resourceType"] for each in resources] != ["CarePlan"]:
+    resources = [resource for _, resource in read_entries(read_bounded(file, DOCUMENT_BYTES_MAX))]
+    if [resource["resourceType"] for resource in resources] != ["CarePlan"]:
         raise InvalidMessage("careplan.no_plan", "resourceType", "expected one CarePlan resource")
     return canonical(resources[0])
 
@@ -108,7 +108,7 @@ async def revise(session: Session, plan: bytes, file: bytes, category: str) -> N
 @member_command
 async def show(session: Session, plan: bytes) -> None:
     """Show a plan's versions and responses, and its content if you may read it."""
-    versions = [each async for each in session.api.items(endpoints.PLAN_VERSIONS, plan)]
+    versions = [version async for version in session.api.items(endpoints.PLAN_VERSIONS, plan)]
     patient, latest = owner_of(plan), versions[-1]
     record, content = await _content(session, patient, latest)
     goals = session.api.items(endpoints.GOAL_REPORTS, plan)
@@ -116,10 +116,10 @@ async def show(session: Session, plan: bytes) -> None:
         "id": plan.hex(),
         **to_document(latest),
         "versions": [
-            {**to_document(each), "note": await decrypt_note(session, patient, each.note)}
-            for each in versions
+            {**to_document(version), "note": await decrypt_note(session, patient, version.note)}
+            for version in versions
         ],
-        "goals": [entry_document(each) async for each in goals],
+        "goals": [entry_document(goal) async for goal in goals],
         "record": None if record is None else record.hex(),
         "document": None if content is None else json.loads(content),
         "notice": _NO_CONTENT if content is None else None,
@@ -168,7 +168,7 @@ async def respond(
 async def list_command(session: Session, patient: bytes | None) -> None:
     """List a patient's care plans and the patient's response to each."""
     plans = await session.api.person_items(endpoints.CARE_PLANS, session.patient(patient))
-    found = [entry_document(each) for _, each in plans]
+    found = [entry_document(plan) for _, plan in plans]
     columns = {"organization": "organization", "version": "version", "proposed": "proposed_ms"}
     print_list("plans", found, "no care plans", plan="id", **columns, response=_response)
 
@@ -192,26 +192,28 @@ async def _content(
     """Returns the ID and decrypted content of the record that holds the care plan `plan`. Both are
     None if the record is not found, or if the session's wallet may not read it."""
     authored = [
-        each
-        async for each in session.api.items(endpoints.RECORDS, patient)
-        if each.entry.organization == plan.organization and each.entry.content is not None
+        record
+        async for record in session.api.items(endpoints.RECORDS, patient)
+        if record.entry.organization == plan.organization and record.entry.content is not None
     ]
-    found = [each for each in authored if each.entry.timestamp_ms <= plan.proposed_ms]
-    found.sort(key=lambda each: each.entry.timestamp_ms, reverse=True)
+    found = [record for record in authored if record.entry.timestamp_ms <= plan.proposed_ms]
+    found.sort(key=lambda record: record.entry.timestamp_ms, reverse=True)
     reader = session.api.reader()
-    for each in found[
+    for candidate in found[
         : LOGGED_CANDIDATES_MAX if session.wallet.kind == "clinician" else CANDIDATES_MAX
     ]:
-        if await _matches_reference(session, reader, each, plan.document):
-            resource = await _read_candidate(session, each.id)
-            return (None, None) if resource is None else (each.id, canonical(resource))
+        if await _matches_reference(session, reader, candidate, plan.document):
+            resource = await _read_candidate(session, candidate.id)
+            return (None, None) if resource is None else (candidate.id, canonical(resource))
     # A later security label encrypts the plan again, with its original reference inside.
     amended = [
-        ((await reader.listed(each.id, 1)).entry.timestamp_ms, each.id)
-        for each in authored
-        if each.entry.version > 1 and each.entry.timestamp_ms > plan.proposed_ms
+        ((await reader.listed(record.id, 1)).entry.timestamp_ms, record.id)
+        for record in authored
+        if record.entry.version > 1 and record.entry.timestamp_ms > plan.proposed_ms
     ]
-    earlier = sorted((each for each in amended if each[0] <= plan.proposed_ms), reverse=True)
+    earlier = sorted(
+        (original for original in amended if original[0] <= plan.proposed_ms), reverse=True
+    )
     for _, record in earlier[:LOGGED_CANDIDATES_MAX]:
         resource = await _read_candidate(session, record)
         if resource is not None and plan.document.hex() in citations(resource):

@@ -92,15 +92,16 @@ async def grant(  # noqa: PLR0913 - one parameter per option
         "grantee": grantee,
         "effect": provision.effect,
         "purposes": purposes,
-        "categories": [each.hex() for each in covered],
+        "categories": [category.hex() for category in covered],
         "valid_until_ms": until_ms,
         "standing": standing,
         "transaction": granted.transaction and granted.transaction.hex(),
         "height": granted.height,
     }
     made["exemptions"] = [
-        each.explanation + (f" Its ID is {each.consent.hex()}." if each.consent else "")
-        for each in granted.exemptions
+        exemption.explanation
+        + (f" Its ID is {exemption.consent.hex()}." if exemption.consent else "")
+        for exemption in granted.exemptions
     ]
     text = (
         f"consent {made['consent']}\nas of height {made['height']}, {grantee} "
@@ -136,28 +137,28 @@ async def list_command(session: Session, *, patient: bytes | None, everything: b
     names = await session.names()
     consents = [
         entry_document(
-            each,
-            grantee=_grantee(each.id, names),
+            consent,
+            grantee=_grantee(consent.id, names),
             about=await format_categories(
-                each.entry.categories, owner, session, permits=each.entry.effect == "permit"
+                consent.entry.categories, owner, session, permits=consent.entry.effect == "permit"
             ),
-            status="ended" if each.status == "erased" else each.status,
+            status="ended" if consent.status == "erased" else consent.status,
         )
-        for owner, each in await session.api.person_items(endpoints.CONSENTS, patient)
+        for owner, consent in await session.api.person_items(endpoints.CONSENTS, patient)
     ]
     print_list(
         "consents",
-        [each for each in consents if everything or each["status"] != "ended"],
+        [row for row in consents if everything or row["status"] != "ended"],
         consent="id",
         grantee="grantee",
         effect=_effect,
-        purposes=lambda each: (
-            [PURPOSES[purpose] for purpose in each["purposes"]]
-            or ("any but research" if each["effect"] == "permit" else "any")
+        purposes=lambda row: (
+            [PURPOSES[purpose] for purpose in row["purposes"]]
+            or ("any but research" if row["effect"] == "permit" else "any")
         ),
         categories="about",
-        until=lambda each: format_time(each["revoked_ms"] or each["valid_until_ms"]),
-        status=lambda each: each["status"] if each["revoked_ms"] is None else "revoked",
+        until=lambda row: format_time(row["revoked_ms"] or row["valid_until_ms"]),
+        status=lambda row: row["status"] if row["revoked_ms"] is None else "revoked",
     )
 
 
@@ -198,12 +199,12 @@ async def explain(
     found = await session.api.get(endpoint, *path, actor=actor, purpose=purpose)
     considered: list[dict[str, Any]] = [
         {
-            "consent": each.consent.hex(),
-            "effect": each.effect,
-            "grantee": _grantee(each.consent, names),
-            "names": _named_parts(each),
+            "consent": consent.consent.hex(),
+            "effect": consent.effect,
+            "grantee": _grantee(consent.consent, names),
+            "names": _named_parts(consent),
         }
-        for each in found.considered
+        for consent in found.considered
     ]
     may, when = "may" if found.permit else "may not", format_time(found.at_ms)
     text = [
@@ -214,10 +215,10 @@ async def explain(
         text.append(f"Based on {found.basis} {found.cited.hex()}.")
     if considered:
         text.append("Active consents that apply, most specific first:")
-    for each in considered:
-        verb = "permits" if each["effect"] == "permit" else "denies"
-        parts = ", ".join(each["names"]) or "no category, purpose or data period"
-        text.append(f"  {each['consent']} {verb} {each['grantee']}; it specifies {parts}")
+    for row in considered:
+        verb = "permits" if row["effect"] == "permit" else "denies"
+        parts = ", ".join(row["names"]) or "no category, purpose or data period"
+        text.append(f"  {row['consent']} {verb} {row['grantee']}; it specifies {parts}")
     extra = {"actor": actor.hex(), "purpose": purpose, "considered": considered}
     print_document(to_document(found) | extra, "\n".join(text))
 

@@ -100,19 +100,21 @@ async def list_command(session: Session, *, patient: bytes | None, opened: bool)
     at_ms, organization = await ledger_ms(session.api), session.wallet.organization
     if patient is None and session.wallet.kind == "auditor" and organization is not None:
         listing = endpoints.UNREVIEWED if opened else endpoints.REVIEWS_DUE
-        found = [each async for each in session.api.items(listing, organization)]
+        found = [emergency async for emergency in session.api.items(listing, organization)]
     else:
         listed = await session.api.person_items(endpoints.EMERGENCIES, session.patient(patient))
-        found = sorted([each for _, each in listed], key=lambda each: each.entry.opened_ms)
+        found = sorted(
+            [emergency for _, emergency in listed], key=lambda emergency: emergency.entry.opened_ms
+        )
     print_list(
         "emergencies",
-        [await _document(session, each, at_ms) for each in found],
+        [await _document(session, emergency, at_ms) for emergency in found],
         emergency="id",
         organization="organization",
         opened_by="opened_by",
         opened="opened_ms",
         ends=_end,
-        status=lambda each: "transfer" if each["transfer"] else each["status"],
+        status=lambda row: "transfer" if row["transfer"] else row["status"],
         review=_review_status,
         reason="reason",
     )
@@ -128,10 +130,12 @@ def _review_status(emergency: dict[str, Any]) -> str:
     return emergency["outcome"] or f"{due} {format_time(emergency['review_by_ms'])}"
 
 
-async def _document(session: Session, each: Listed[EmergencyEntry], at_ms: int) -> dict[str, Any]:
-    entry, patient = each.entry, owner_of(each.id)
+async def _document(
+    session: Session, emergency: Listed[EmergencyEntry], at_ms: int
+) -> dict[str, Any]:
+    entry, patient = emergency.entry, owner_of(emergency.id)
     return entry_document(
-        each,
+        emergency,
         patient=patient.hex(),
         overdue=entry.outcome is None and entry.review_by_ms < at_ms,
         status="open" if at_ms < entry.ends_ms else "ended",

@@ -139,7 +139,9 @@ async def _cancel(session: Session, erasure: bytes, note: str | None) -> None:
         builder.add(ErasureCancel(part.id, sealed))
         return await session.submit(builder)
 
-    made = await _for_each_part(session, erasure, lambda it: it.entry.status in NOT_BEGUN, cancel)
+    made = await _for_each_part(
+        session, erasure, lambda part: part.entry.status in NOT_BEGUN, cancel
+    )
     print_document(made, f"{made['status']} at height {made['height']}{_remainder(made)}")
 
 
@@ -153,7 +155,7 @@ async def _for_each_part(
     JSON. Raises the ledger's rejection if it accepts no step at all."""
     parts = await _parts(session, erasure)
     # If no part is due, the ledger's rejection explains why.
-    due = list(filter(is_due, parts)) or [min(parts, key=lambda it: it.entry.ended_ms or 0)]
+    due = list(filter(is_due, parts)) or [min(parts, key=lambda part: part.entry.ended_ms or 0)]
     steps, rejected = [], {}
     while due:
         for part in due:
@@ -164,12 +166,16 @@ async def _for_each_part(
                     raise
                 rejected[part.id.hex()] = error
         parts = await _parts(session, erasure)
-        due = [each for each in parts if is_due(each) and each.id.hex() not in rejected]
+        due = [part for part in parts if is_due(part) and part.id.hex() not in rejected]
         if not due and not steps:
             # The rejected parts may be another hospital's, so ask why the remaining ones wait.
-            due = [it for it in parts if it.entry.ended_ms is None and it.id.hex() not in rejected]
+            due = [
+                part
+                for part in parts
+                if part.entry.ended_ms is None and part.id.hex() not in rejected
+            ]
     if not steps:
-        raise min(rejected.values(), key=lambda it: it.code in _NOT_YOURS)
+        raise min(rejected.values(), key=lambda error: error.code in _NOT_YOURS)
     codes = {part: error.code for part, error in rejected.items()}
     return await _document(session, parts) | steps[-1] | {"steps": len(steps), "rejected": codes}
 
@@ -200,7 +206,7 @@ async def status(session: Session, erasure: bytes) -> None:
 async def list_command(session: Session, patient: bytes | None) -> None:
     """List a patient's erasure requests."""
     requests = await _requests(session, session.patient(patient))
-    found = [await _document(session, each) for each in requests]
+    found = [await _document(session, request) for request in requests]
     columns = {"erasure": "id", "scope": "what", "requested": "requested_ms", "status": "status"}
     print_list("erasures", found, **columns, attested=_attested)
 
@@ -228,7 +234,7 @@ async def _parts(session: Session, erasure: bytes) -> list[ListedErasure]:
             origin=error,
         ) from None
     for parts in requests:
-        if any(erasure in {each.id, each.entry.request} for each in parts):
+        if any(erasure in {part.id, part.entry.request} for part in parts):
             return parts
     raise NotFound("no erasure has this ID")
 
@@ -257,7 +263,7 @@ def _part_status(part: dict[str, Any]) -> str:
 
 def _attested(document: dict[str, Any]) -> str:
     owed = document["attestations"]
-    return f"{sum(each['attested_ms'] is not None for each in owed)} of {len(owed)}"
+    return f"{sum(attestation['attested_ms'] is not None for attestation in owed)} of {len(owed)}"
 
 
 def _forget_command(document: dict[str, Any], wallet: str | Path) -> str:
@@ -267,10 +273,10 @@ def _forget_command(document: dict[str, Any], wallet: str | Path) -> str:
     return f"medlock wallet forget {document['patient']}{category} --as {wallet}"
 
 
-def _keys_left(wallet: Wallet, each: ListedErasure) -> int:
-    """Counts the category keys that should be deleted from `wallet` after the erasure `each`. That
+def _keys_left(wallet: Wallet, erasure: ListedErasure) -> int:
+    """Counts the category keys that should be deleted from `wallet` after the `erasure`. That
     is 0 if the erasure is unfinished or of a single record, or if the wallet is the patient's."""
-    patient, entry = owner_of(each.id), each.entry
+    patient, entry = owner_of(erasure.id), erasure.entry
     if entry.status != "erased" or entry.records or wallet.principal == patient:
         return 0
     kept = wallet.without_patient(patient, entry.category)
@@ -279,14 +285,16 @@ def _keys_left(wallet: Wallet, each: ListedErasure) -> int:
 
 async def _document(session: Session, parts: Sequence[ListedErasure]) -> dict[str, Any]:
     """Describes a request in JSON. Its status is `erased` only if all of it is."""
-    widest = min(parts, key=lambda it: (bool(it.entry.records), it.id != it.entry.request))
+    widest = min(parts, key=lambda part: (bool(part.entry.records), part.id != part.entry.request))
     entry, patient = widest.entry, owner_of(widest.id)
-    records = sorted({it.hex() for part in parts for it in part.entry.records if entry.records})
-    what = ", ".join(f"record {each}" for each in records) or "all records of the patient"
+    records = sorted(
+        {record.hex() for part in parts for record in part.entry.records if entry.records}
+    )
+    what = ", ".join(f"record {record}" for record in records) or "all records of the patient"
     if entry.category is not None:
         what = f"category {await session.category_name(patient, entry.category)}"
-    erased = [each for each in parts if each.entry.status == "erased"]
-    leading = min(parts, key=lambda it: (it.entry.ended_ms or 0, it.obstacle == "void"))
+    erased = [part for part in parts if part.entry.status == "erased"]
+    leading = min(parts, key=lambda part: (part.entry.ended_ms or 0, part.obstacle == "void"))
     outcome: str = "void" if leading.obstacle == "void" else leading.entry.status
     if erased:
         outcome = "erased" if widest.complete else "partly erased"
@@ -297,10 +305,10 @@ async def _document(session: Session, parts: Sequence[ListedErasure]) -> dict[st
         records=records,
         status=outcome,
         complete=widest.complete,
-        hashes=sum(each.entry.hashes for each in parts),
-        keys_in_wallet=sum(_keys_left(session.wallet, each) for each in parts),
+        hashes=sum(part.entry.hashes for part in parts),
+        keys_in_wallet=sum(_keys_left(session.wallet, part) for part in parts),
         attestations=_attestations(erased or parts),
-        parts=[await _part_document(session, each) for each in parts],
+        parts=[await _part_document(session, part) for part in parts],
     )
 
 

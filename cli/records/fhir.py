@@ -102,7 +102,9 @@ def _journal(session: Session, secret: bytes, path: Path) -> Iterator[BinaryIO]:
     files at `path`. If those files change, the progress file is emptied.
     """
     files = [
-        (it, it.stat().st_size, it.stat().st_mtime_ns) for it in data_files(path) if it.exists()
+        (file, file.stat().st_size, file.stat().st_mtime_ns)
+        for file in data_files(path)
+        if file.exists()
     ]
     header = hmac.digest(secret, ascii((session.network.genesis_hash, files)).encode(), "sha256")
     wallet = session.endpoint.unlocked.path

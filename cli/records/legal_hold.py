@@ -58,11 +58,11 @@ async def list_command(session: Session, patient: bytes | None) -> None:
     owner = session.patient(patient)
     holds = [
         entry_document(
-            each,
-            what=await _scope(session, owner_of(each.id), each.entry),
-            note=await decrypt_note(session, owner_of(each.id), each.entry.note),
+            hold,
+            what=await _scope(session, owner_of(hold.id), hold.entry),
+            note=await decrypt_note(session, owner_of(hold.id), hold.entry.note),
         )
-        async for each in session.api.items(endpoints.HOLDS, owner)
+        async for hold in session.api.items(endpoints.HOLDS, owner)
     ]
     columns = {"scope": "what", "placed": "placed_ms", "lifted": "lifted_ms", "note": "note"}
     print_list("holds", holds, "no legal holds", hold="id", organization="organization", **columns)

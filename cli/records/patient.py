@@ -125,8 +125,14 @@ async def duplicates(session: Session, patient: bytes | None) -> None:
     """
     query = {} if patient is None else {"patient": patient.hex()}
     found = await session.api.get_json(f"{_ROUTES}/duplicates", query)
-    rows = [(each["patient"], each["other"], _advice(each)) for each in found["duplicates"]]
-    rows += [(each["patient"], "-", _what_to_check(each)) for each in found["corrections"]]
+    rows = [
+        (duplicate["patient"], duplicate["other"], _advice(duplicate))
+        for duplicate in found["duplicates"]
+    ]
+    rows += [
+        (correction["patient"], "-", _what_to_check(correction))
+        for correction in found["corrections"]
+    ]
     print_document(found, table(("patient", "other", "what to do"), rows, empty="no duplicates"))
 
 
@@ -234,7 +240,7 @@ async def separate(
     request = {
         "patient": patient.hex(),
         "other": None if other is None else other.hex(),
-        "records": [each.hex() for each in records],
+        "records": [record.hex() for record in records],
     }
     made = await session.api.post_json(f"{_ROUTES}/separate", request)
     text = f"other patient    {made['other']}\nrecords to move  {len(made['moved'])}\n"

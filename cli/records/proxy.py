@@ -96,14 +96,14 @@ async def list_command(session: Session, patient: bytes | None) -> None:
     patient = session.patient(patient)
     proxies = [
         entry_document(
-            each,
+            proxy,
             patient=owner.hex(),
             about=await format_categories(
-                each.entry.categories, owner, session, permits=each.entry.except_restricted
+                proxy.entry.categories, owner, session, permits=proxy.entry.except_restricted
             ),
-            status=each.status if each.entry.revoked_ms is None else "revoked",
+            status=proxy.status if proxy.entry.revoked_ms is None else "revoked",
         )
-        for owner, each in await session.api.person_items(endpoints.PROXIES, patient)
+        for owner, proxy in await session.api.person_items(endpoints.PROXIES, patient)
     ]
     print_list(
         "proxies",
@@ -111,6 +111,6 @@ async def list_command(session: Session, patient: bytes | None) -> None:
         proxy="id",
         permissions="permissions",
         categories="about",
-        until=lambda each: format_time(each["revoked_ms"] or each["valid_until_ms"]),
+        until=lambda row: format_time(row["revoked_ms"] or row["valid_until_ms"]),
         status="status",
     )

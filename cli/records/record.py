@@ -66,8 +66,12 @@ async def put(
         "transaction": written.transaction and written.transaction.hex(),
         "height": written.height,
         "records": [
-            {"id": each.id.hex(), "patient": each.patient and each.patient.hex(), "type": each.type}
-            for each in written.records
+            {
+                "id": record.id.hex(),
+                "patient": record.patient and record.patient.hex(),
+                "type": record.type,
+            }
+            for record in written.records
         ],
     }
     records = column_table(done["records"], type="type", record="id", patient="patient")
@@ -119,7 +123,7 @@ async def get(
 async def list_command(session: Session, patient: bytes | None) -> None:
     """List the current version of every record of a patient or an organization."""
     records = await session.api.person_items(endpoints.RECORDS, patient or session.wallet.author)
-    found = [_document(each.id, each.entry) for _, each in records]
+    found = [_document(record.id, record.entry) for _, record in records]
     print_document({"records": found}, _table(found))
 
 
@@ -129,7 +133,7 @@ async def list_command(session: Session, patient: bytes | None) -> None:
 async def history(session: Session, record: bytes) -> None:
     """List all versions of a record, with their author, time and transaction."""
     versions = session.api.items(endpoints.RECORD_VERSIONS, record)
-    found = [_document(record, each) async for each in versions]
+    found = [_document(record, version) async for version in versions]
     print_document({"id": record.hex(), "versions": found}, _table(found))
 
 
@@ -144,7 +148,7 @@ def _table(records: list[dict[str, Any]]) -> str:
         records,
         record="id",
         version="version",
-        author=lambda each: each["organization"] or "patient",
+        author=lambda row: row["organization"] or "patient",
         time="timestamp_ms",
-        content=lambda each: "retracted" if each["retracted"] else "sealed",
+        content=lambda row: "retracted" if row["retracted"] else "sealed",
     )

@@ -58,16 +58,16 @@ class ApiLedger:
 
     async def owners(self, events: Sequence[Event]) -> Owners:
         parties, manufacturers = {}, {}
-        for gln in {each for event in events for each in parties_named(event)}:
+        for gln in {gln for event in events for gln in parties_named(event)}:
             if party := await self._get(endpoints.PARTY, gln):
                 parties[gln] = party.organization
-        for gtin in {each for event in events for each in products_named(event)}:
+        for gtin in {gtin for event in events for gtin in products_named(event)}:
             if (found := await self._get(endpoints.PRODUCT, gtin)) and found.product.manufacturer:
                 manufacturers[gtin] = found.product.manufacturer
         return Owners(parties, manufacturers)
 
     async def product_keys(self, events: Sequence[Event]) -> list[dict[str, bytes | None]]:
-        return [await self._products.readable(each) for each in events]
+        return [await self._products.readable(event) for event in events]
 
     async def find(self, _event_id: str, names: Sequence[bytes]) -> list[Stored]:
         found = []
@@ -80,8 +80,11 @@ class ApiLedger:
         return found
 
     async def exports(self, name: str) -> AsyncIterator[tuple[Event | None, Amount | None]]:
-        async for each in self._api.items(endpoints.EXPORTS, name):
-            yield await read_event(self._reader, self._api, self._chain_id, each.event), each.amount
+        async for export in self._api.items(endpoints.EXPORTS, name):
+            yield (
+                await read_event(self._reader, self._api, self._chain_id, export.event),
+                export.amount,
+            )
 
     async def keys(self, readers: Readers) -> list[CategoryKey]:
         place = (self.wallet.author, readers_category("parties", readers), self.wallet.author)
@@ -92,7 +95,11 @@ class ApiLedger:
         return keys
 
     async def write_key(self, readers: Readers | None, builder: TransactionBuilder) -> CategoryKey:
-        members = [it for it in await self._api.members() if readers is None or it.id in readers]
+        members = [
+            member
+            for member in await self._api.members()
+            if readers is None or member.id in readers
+        ]
         category = readers_category("parties" if readers else "consortium", readers or ())
         target = await event_target(self._api, self._reader, category, members)
         if readers is None or target.current is None or target.key is not None:

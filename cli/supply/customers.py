@@ -35,21 +35,25 @@ async def customers(session: Session, recall: bytes) -> None:
             sales += page.items
             codes.update(page.gaps)
     gaps = [GAPS[code] for code in sorted(codes)]
-    readers = {name: RecordReader(session.api, it, chain_id) for name, it in wallets.items()}
+    readers = {
+        name: RecordReader(session.api, wallet, chain_id) for name, wallet in wallets.items()
+    }
     own = session.api.reader()
-    for each in sales:
-        reader = readers.get(each.event.organization, own)
-        event = await read_event(reader, session.api, chain_id, each.event)
+    for sale in sales:
+        reader = readers.get(sale.event.organization, own)
+        event = await read_event(reader, session.api, chain_id, sale.event)
         rows.append(
             {
-                "event": each.number,
+                "event": sale.number,
                 "glns": None if event is None else glns_of(event.destinations),
-                "orders": [] if event is None else [it.id.text for it in event.biz_transactions],
-                "lot": each.lot,
-                "pieces": each.pieces,
-                "amount": to_document(each)["amount"],
-                "shipped_ms": each.event.event_time_ms,
-                "cautions": list(each.cautions),
+                "orders": []
+                if event is None
+                else [order.id.text for order in event.biz_transactions],
+                "lot": sale.lot,
+                "pieces": sale.pieces,
+                "amount": to_document(sale)["amount"],
+                "shipped_ms": sale.event.event_time_ms,
+                "cautions": list(sale.cautions),
             }
         )
     text = column_table(
@@ -61,7 +65,7 @@ async def customers(session: Session, recall: bytes) -> None:
         pieces="pieces",
         amount=lambda row: format_amount(row["amount"]),
         shipped="shipped_ms",
-        note=lambda row: "; ".join(_NOTES[each] for each in row["cautions"]),
+        note=lambda row: "; ".join(_NOTES[caution] for caution in row["cautions"]),
     )
     print_document(
         {"recall": recall.hex(), "customers": rows, "gaps": gaps}, text + format_gaps(gaps)

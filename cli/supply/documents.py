@@ -26,7 +26,7 @@ async def add_documents(session: Session, trace: dict[str, Any]) -> None:
     """Adds a `document` field to each step of `trace`, an item's history. The field has the step's
     decrypted EPCIS event, or None if this wallet cannot decrypt the event."""
     reader, parties, products = session.api.reader(), Parties(session), session.products()
-    for step in (each for leg in trace["legs"] for each in leg["steps"]):
+    for step in (step for leg in trace["legs"] for step in leg["steps"]):
         entry: EventEntry = from_document(EventEntry, step["event"], "event")
         step["document"] = await _opened(session, reader, parties, products, entry)
 
@@ -43,13 +43,13 @@ async def latest_location(session: Session, item: str) -> str | None:
             break
     else:
         return None
-    entries = [from_document(EventEntry, each["event"], "event") for each in steps]
+    entries = [from_document(EventEntry, step["event"], "event") for step in steps]
     own = [
-        each
-        for each in entries
-        if each.organization == session.wallet.organization and each.error is None
+        entry
+        for entry in entries
+        if entry.organization == session.wallet.organization and entry.error is None
     ]
-    own.sort(key=lambda each: each.event_time_ms)
+    own.sort(key=lambda entry: entry.event_time_ms)
     reader, parties, products = session.api.reader(), Parties(session), session.products()
     for entry in reversed(own[-_DOCUMENTS_MAX:]):
         if entry.step == "shipping":
@@ -110,7 +110,7 @@ async def _opened(
         "read_point": _text(event.read_point),
         "biz_location": _text(event.biz_location),
         "certifications": list(event.certifications),
-        "measured": [_measured(each) for each in event.sensor_reports],
+        "measured": [_measured(report) for report in event.sensor_reports],
         "lines": _lines(opened),
     }
 
@@ -129,10 +129,10 @@ def _lines(opened: OpenedEvent) -> list[str]:
     if event.biz_location is not None:
         lines.append(f"then at {one_line(event.biz_location.text)}")
     lines += [
-        one_line(f"{each['type']}: {_range(each)} {each['uom']}".rstrip())
-        for each in map(_measured, event.sensor_reports)
+        one_line(f"{measured['type']}: {_range(measured)} {measured['uom']}".rstrip())
+        for measured in map(_measured, event.sensor_reports)
     ]
-    lines += [one_line(f"certificate {each}") for each in event.certifications]
+    lines += [one_line(f"certificate {certification}") for certification in event.certifications]
     return lines
 
 

@@ -102,8 +102,8 @@ async def print_goods(session: Session, document: dict[str, Any], text: str) -> 
 def print_named(document: dict[str, Any], text: str, names: dict[str, str]) -> None:
     """Prints a command's result as `text`, or as the JSON `document` if `--json` was given. Adds
     the names of the products in the result from `names`, which maps GTINs to names."""
-    shown = [each for each in dict.fromkeys(_GTIN.findall(text)) if each in names]
-    lines = [text, *(f"product {each}: {one_line(names[each])}" for each in shown)]
+    shown = [gtin for gtin in dict.fromkeys(_GTIN.findall(text)) if gtin in names]
+    lines = [text, *(f"product {gtin}: {one_line(names[gtin])}" for gtin in shown)]
     if not document.get("current", True):
         lines.insert(1, NOT_CURRENT)
     print_document(document | {"product_names": names}, "\n".join(lines))
@@ -112,7 +112,7 @@ def print_named(document: dict[str, Any], text: str, names: dict[str, str]) -> N
 def revealed(response: dict[str, Any], hidden: str, shown: str) -> dict[str, Any]:
     """Returns a copy of an API `response` in which an item's hashed identifier (`hidden`) is
     replaced by the identifier on its label (`shown`)."""
-    return {name: _revealed(each, hidden, shown) for name, each in response.items()}
+    return {name: _revealed(field, hidden, shown) for name, field in response.items()}
 
 
 def _revealed(response: Any, hidden: str, shown: str) -> Any:
@@ -120,7 +120,7 @@ def _revealed(response: Any, hidden: str, shown: str) -> Any:
         case dict():
             return revealed(response, hidden, shown)
         case list():
-            return [_revealed(each, hidden, shown) for each in response]
+            return [_revealed(element, hidden, shown) for element in response]
         case _:
             return shown if response == hidden else response
 
@@ -148,18 +148,18 @@ def format_amount(amount: dict[str, Any] | None) -> str:
 
 def format_totals(totals: Sequence[dict[str, Any]]) -> str:
     """Formats one total per unit of measure, such as "98, 12.5 KGM" for 98 items and 12.5 kg."""
-    return ", ".join(format_amount(each) for each in totals) or "0"
+    return ", ".join(format_amount(total) for total in totals) or "0"
 
 
 def as_totals(text: str, name: str) -> Totals:
     """Parses one total per unit of measure, such as "98, 12.5 KGM" for 98 items and 12.5 kg. `name`
     is the option's name in error messages."""
     counts: dict[str, int] = {}
-    for each in text.split(","):
-        found = _AMOUNT.fullmatch(each.strip())
+    for part in text.split(","):
+        found = _AMOUNT.fullmatch(part.strip())
         if found is None or (found["unit"] or "") in counts:
             raise InvalidArgument(
-                f"invalid {name}: {each.strip()!r}",
+                f"invalid {name}: {part.strip()!r}",
                 why="expected a number of items, or one total per unit",
                 fix=f"pass an amount, such as {name} 98, or {name} '98, 12.5 KGM'",
             )
@@ -187,9 +187,11 @@ async def seal_note(
         return None
     wallet = session.wallet
     members = [
-        each
-        for each in await session.api.members()
-        if everybody or each.role in _CONCERNED or each.id == wallet.organization
+        member
+        for member in await session.api.members()
+        if everybody or member.role in _CONCERNED or member.id == wallet.organization
     ]
     readers = [recipient(wallet), *map(organization_recipient, members)]
-    return builder.note(text, wallet.author, tuple({each.id: each for each in readers}.values()))
+    return builder.note(
+        text, wallet.author, tuple({reader.id: reader for reader in readers}.values())
+    )

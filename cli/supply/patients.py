@@ -103,7 +103,7 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
     sources = _ApiSources(session, recall)
     found = await find_recipients(sources, names)
     progress = to_document(await session.api.get(endpoints.RECALL, recall))["progress"]
-    own = [each for each in progress if each["organization"] == member]
+    own = [row for row in progress if row["organization"] == member]
     counts = {
         "held": own[0]["held"] if own else [],
         "dispensed": own[0]["dispensed"] if own else [],
@@ -180,7 +180,9 @@ async def former_wallets(session: Session) -> tuple[dict[str, Wallet], list[str]
     found, unavailable, heirs = dict[str, Wallet](), list[str](), [session.wallet]
     while heirs:
         heir = heirs.pop()
-        for left in (it for it in former if it.successor == heir.organization):
+        for left in (
+            organization for organization in former if organization.successor == heir.organization
+        ):
             assert left.handover is not None, "a member with a successor has handed over its keys"
             try:
                 sealed = await api.attachment(left.handover)
@@ -203,7 +205,7 @@ def dispensing_pages(
 
 
 def format_gaps(gaps: Iterable[str]) -> str:
-    return "".join(f"\nthe list may be incomplete: {each}" for each in gaps)
+    return "".join(f"\nthe list may be incomplete: {gap}" for gap in gaps)
 
 
 def _gap_sentences(found: Recipients) -> list[str]:
@@ -268,11 +270,15 @@ def _text(result: dict[str, Any]) -> str:
     counts, given = result["counts"], result["given"]
     held, dispensed = format_totals(counts["held"]), format_totals(counts["dispensed"])
     rows = [
-        (what, each["how"], format_time(each["given_ms"]), _format_patient(each))
-        for each in given
-        for what in _goods(each)
+        (what, dose["how"], format_time(dose["given_ms"]), _format_patient(dose))
+        for dose in given
+        for what in _goods(dose)
     ]
-    rows += [_record_row(each, it) for each in result["recorded"] for it in each["records"]]
+    rows += [
+        _record_row(patient, record)
+        for patient in result["recorded"]
+        for record in patient["records"]
+    ]
     if rows:
         head = table(("goods", "status", "when", "patient"), rows)
     elif not result["complete"]:
@@ -280,16 +286,17 @@ def _text(result: dict[str, Any]) -> str:
     else:
         head = f"{result['organization']} has not dispensed any of the recalled goods"
     head += format_gaps(result["gaps"])
-    for each in result["rejected"]:
+    for rejection in result["rejected"]:
         name = (
-            one_line(f"{each['label']} from {each['sender']}")
-            if each["sender"]
+            one_line(f"{rejection['label']} from {rejection['sender']}")
+            if rejection["sender"]
             else "of an unknown sender"
         )
-        head += f"\n  {each['id']}: message {name}, received at {format_time(each['time_ms'])}"
+        received = format_time(rejection["time_ms"])
+        head += f"\n  {rejection['id']}: message {name}, received at {received}"
     unknown = result["unknown"]
     lost = f"; the patients of {unknown} events are unknown" if unknown else ""
-    if any(each["why"] == NO_MATCH and "no_patient" not in each["cautions"] for each in given):
+    if any(dose["why"] == NO_MATCH and "no_patient" not in dose["cautions"] for dose in given):
         lost += "\nlist all identifiers in --patients, also those that were used before a merge"
     command = (
         f"medlock supply recall acknowledge {result['recall']} --held {quote(held)} --dispensed "
@@ -304,9 +311,11 @@ def _text(result: dict[str, Any]) -> str:
 
 
 def _record_row(patient: dict[str, Any], record: dict[str, Any]) -> tuple[str, str, str, str]:
-    goods = ", ".join(f"{it} {record[it]}" for it in ("gtin", "lot", "serial") if record[it])
+    goods = ", ".join(
+        f"{field} {record[field]}" for field in ("gtin", "lot", "serial") if record[field]
+    )
     name = ", ".join(filter(None, (patient["name"], *patient["numbers"]))) or patient["patient"]
-    notes = [_CAUTIONS[each] for each in record["cautions"]]
+    notes = [_CAUTIONS[caution] for caution in record["cautions"]]
     if record["is_new"]:
         notes.append("new since your acknowledgment")
     status = f"recorded ({record['reference'].partition('/')[0]})"
@@ -339,4 +348,4 @@ def _format_patient(given: dict[str, Any]) -> str:
     else:
         name = "unknown" if given["why"] == NO_MATCH else f"unknown ({given['why']})"
     former = [f"a patient of {given['predecessor']}"] if given["predecessor"] else []
-    return "; ".join([name, *former, *(_CAUTIONS[each] for each in given["cautions"])])
+    return "; ".join([name, *former, *(_CAUTIONS[caution] for caution in given["cautions"])])

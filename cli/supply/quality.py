@@ -150,13 +150,13 @@ async def _confirm_reach(
     also recall the lots made from them. `outcomes` gives the answer, or is None to ask the user. If
     the recall would affect no goods, asks for confirmation unless `yes` is true."""
     named, derived, truncated = [], dict[str, dict[str, Any]](), False
-    for each in scope:
+    for name in scope:
         try:
-            found = to_document(await session.api.get(endpoints.OUTCOMES, each))
+            found = to_document(await session.api.get(endpoints.OUTCOMES, name))
         except ApiError as error:
             if error.status != 404:
                 raise
-            raise _unregistered(each) from None
+            raise _unregistered(name) from None
         named.append(found | {"source": "-", "manufacturer": "-"})
         if outcomes is not False:
             derived |= {lot["id"]: lot for lot in found["outcomes"] if lot["id"] not in scope}
@@ -164,7 +164,7 @@ async def _confirm_reach(
     lots = column_table(
         [*named, *derived.values()],
         goods="id",
-        quantity=lambda each: format_totals(each["quantity"]),
+        quantity=lambda row: format_totals(row["quantity"]),
         derived_from="source",
         made_by="manufacturer",
     )
@@ -178,7 +178,7 @@ async def _confirm_reach(
             default=True,
         )
     reached = [*named, *(derived.values() if outcomes else ())]
-    if not yes and not any(each["quantity"] for each in reached):
+    if not yes and not any(row["quantity"] for row in reached):
         cause = "the recall reaches no goods, only packaging or goods that were never commissioned"
         fix = "check the lot numbers, or add --yes to open the recall anyway"
         if not _ask(f"{cause.capitalize()}. Open it anyway?", cause, fix, default=False):
@@ -189,11 +189,11 @@ async def _confirm_reach(
 async def _warn_of_other_case(session: Session, scope: tuple[str, ...]) -> None:
     """Names the goods whose lot number is one in `scope`, but in capitals or in lowercase. GS1 and
     the ledger treat that as another lot, although a member may only have typed it differently."""
-    lots = [unquote(each).split("/10/", 1) for each in scope if is_lot(each)]
+    lots = [unquote(name).split("/10/", 1) for name in scope if is_lot(name)]
     others = {
-        f"{product}/10/{quote(it, safe='')}"
+        f"{product}/10/{quote(spelling, safe='')}"
         for product, number in lots
-        for it in (number.upper(), number.lower())
+        for spelling in (number.upper(), number.lower())
     }
     for other in sorted(others.difference(scope)):
         if (await session.api.get(endpoints.OUTCOMES, other)).quantity:
@@ -284,16 +284,18 @@ async def show(session: Session, recall: bytes) -> None:
         f"scope  {', '.join(found['scope'])}\n"
     )
     if found["outcomes"]:
-        head += f"and    {', '.join(each['id'] for each in found['outcomes'])}, made from it\n"
+        head += (
+            f"and    {', '.join(outcome['id'] for outcome in found['outcomes'])}, made from it\n"
+        )
     head += f"note   {one_line(found['note'])}\n"
-    rows = [_progress_row(each) for each in found["progress"]]
+    rows = [_progress_row(progress) for progress in found["progress"]]
     text = head + table(_PROGRESS, rows, empty="no member has any of the goods")
     if awaited := [row.organization for row in details.progress if row.awaited]:
         text += f"\nwaiting for an answer from {', '.join(awaited)}"
     for share in found["distribution"]:
         if share["place"] == "exported":
             text += f"\nsold outside: {format_amount(share['amount'])}"
-    text += format_gaps(GAPS[each] for each in details.gaps)
+    text += format_gaps(GAPS[gap] for gap in details.gaps)
     if found["cut"]:
         text += "\nthe recall is too large to count exactly, so these figures may be wrong"
     await print_goods(session, found, text)
@@ -303,18 +305,20 @@ async def show(session: Session, recall: bytes) -> None:
 @member_command
 async def list_command(session: Session) -> None:
     """List all recalls."""
-    pages = [to_document(it) async for it in session.api.pages(endpoints.RECALLS, "after")]
-    found = [each for page in pages for each in page["items"]]
-    gaps = sorted({GAPS[each] for page in pages for each in page["gaps"]})
+    pages = [to_document(page) async for page in session.api.pages(endpoints.RECALLS, "after")]
+    found = [recall for page in pages for recall in page["items"]]
+    gaps = sorted({GAPS[gap] for page in pages for gap in page["gaps"]})
     text = column_table(
-        [each | each["recall"] for each in found],
+        [recall | recall["recall"] for recall in found],
         "no recalls",
         recall="id",
         class_="recall_class",
         organization="organization",
         opened="opened_ms",
         state=_state,
-        scope=lambda it: ", ".join(it["scope"]) + " and more" * (it["named"] > len(it["scope"])),
+        scope=lambda row: (
+            ", ".join(row["scope"]) + " and more" * (row["named"] > len(row["scope"]))
+        ),
     )
     await print_goods(session, {"recalls": found, "gaps": gaps}, text + format_gaps(gaps))
 
@@ -325,18 +329,18 @@ def _state(entry: dict[str, Any]) -> str:
     return "lifted" if entry["lifted"] else "closed"
 
 
-def _progress_row(each: dict[str, Any]) -> tuple[object, ...]:
+def _progress_row(progress: dict[str, Any]) -> tuple[object, ...]:
     known = (
-        each["organization"],
-        format_totals(each["held"]),
-        format_totals(each["dispensed"]),
-        each["dispensings"],
+        progress["organization"],
+        format_totals(progress["held"]),
+        format_totals(progress["dispensed"]),
+        progress["dispensings"],
     )
-    reported = each["acknowledgment"]
+    reported = progress["acknowledgment"]
     if reported is None:
         return (*known, "not yet", "-", "-", "-")
     acknowledged = format_time(reported["acknowledged_ms"])
-    if each["awaited"]:
+    if progress["awaited"]:
         acknowledged += " (outdated)"
     return (
         *known,
@@ -509,16 +513,16 @@ async def respond(
 @member_command
 async def verifications_command(session: Session) -> None:
     """List the requests to verify that a pack is genuine, with the manufacturers' verdicts."""
-    found = [to_document(each) async for each in session.api.items(endpoints.VERIFICATIONS)]
+    found = [to_document(request) async for request in session.api.items(endpoints.VERIFICATIONS)]
     text = column_table(
-        [each | each["verification"] for each in found],
+        [request | request["verification"] for request in found],
         "no verifications",
         verification="id",
         item="item",
         requested_by="organization",
         manufacturer="manufacturer",
         requested="requested_ms",
-        verdict=lambda each: each["verdict"] or "pending",
+        verdict=lambda row: row["verdict"] or "pending",
     )
     await print_goods(session, {"verifications": found}, text)
 
@@ -535,8 +539,8 @@ async def claim(session: Session, decision: str, member: str, claims: tuple[byte
     that MEMBER has the goods.
     """
     builder = session.api.builder()
-    for each in dict.fromkeys(claims):
-        builder.add(ClaimDecide(member, each, decision == "uphold"))
+    for claim in dict.fromkeys(claims):
+        builder.add(ClaimDecide(member, claim, decision == "uphold"))
     made = await session.submit(builder, decision=decision)
     print_document(made, f"decision recorded at height {made['height']}")
 

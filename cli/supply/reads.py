@@ -148,10 +148,10 @@ async def verify(session: Session, item: Scanned) -> int:
         verdict = await _with_scanner_hint(session, item, verdict)
     result = revealed(to_document(verdict), name, item.name)
     lines = [f"{result['item']} {'may' if result['dispensable'] else 'must NOT'} be dispensed"]
-    lines += [f"  {each['message']} ({each['code']})" for each in result["findings"]]
+    lines += [f"  {finding['message']} ({finding['code']})" for finding in result["findings"]]
     if verdict.amendment is not None and verdict.expires_ms is not None:
         lines.append(f"  {format_amendment(verdict.amendment, verdict.expires_ms)}")
-    lines += [f"  {_vouched(each)}" for each in result["vouched_by"]]
+    lines += [f"  {_vouched(voucher)}" for voucher in result["vouched_by"]]
     if not result["dispensable"]:
         lines.append(f"  next: {result['next_step']['message']}")
     elif result["not_compared"]:
@@ -228,12 +228,12 @@ def _item_text(found: dict[str, Any]) -> str:
         rows.append(("location", found["location"]))
     if found["vouched_by"]:
         rows.append(("origin", _vouched(found["vouched_by"])))
-    rows += [("inside", each) for each in found["containers"]]
+    rows += [("inside", container) for container in found["containers"]]
     times = f", partially dispensed {found['uses']} times" if found["uses"] else ""
     rows.append(("status", found["status"] + times))
-    rows += [("blocked", _format_reason(each)) for each in found["reasons"]]
-    rows += [("contains", _format_content(each)) for each in found["contents"]]
-    rows += [("event", _format_event(each)) for each in found["events"]]
+    rows += [("blocked", _format_reason(reason)) for reason in found["reasons"]]
+    rows += [("contains", _format_content(content)) for content in found["contents"]]
+    rows += [("event", _format_event(event)) for event in found["events"]]
     return "\n".join(f"{name:<10}  {value}" for name, value in rows)
 
 
@@ -250,8 +250,8 @@ def _format_reason(reason: dict[str, Any]) -> str:
     return text + (f", recall {reason['recall']}" if reason["recall"] else "")
 
 
-def _format_event(each: dict[str, Any]) -> str:
-    event = each["event"]
+def _format_event(listed: dict[str, Any]) -> str:
+    event = listed["event"]
     to = f" to {event['receiver']}" if event["receiver"] else ""
     when = format_time(event["event_time_ms"])
     by = "from outside, vouched for by" if event["vouched"] else "by"
@@ -273,42 +273,42 @@ def _lot_text(found: dict[str, Any]) -> str:
     if lot is not None:
         head += f": GTIN {lot['gtin']}, {format_expiry(lot['expires_ms'])}"
     if found["holds"]:
-        head += "\nblocked: " + ", ".join(HOLDS[each] for each in found["holds"])
-    head += "".join(f"\nsome of it is {_vouched(each)}" for each in found["vouched_by"])
+        head += "\nblocked: " + ", ".join(HOLDS[hold] for hold in found["holds"])
+    head += "".join(f"\nsome of it is {_vouched(voucher)}" for voucher in found["vouched_by"])
     if lot is not None and lot["packaging"] and not found["holders"]:
         return f"{head}\nthis lot is packaging, which does not count as stock"
     if not found["holders"]:
         return f"{head}\nno member has any stock"
     if lot is not None:
-        rows = [_holder_cells(each) for each in found["holders"]]
+        rows = [_holder_cells(holder) for holder in found["holders"]]
         return f"{head}\n{table(('who', 'state', 'pieces', 'amount'), rows)}"
     rows = [
-        (*_holder_cells(each), format_expiry(each["expires_ms"]), _format_holds(each))
-        for each in found["holders"]
+        (*_holder_cells(holder), format_expiry(holder["expires_ms"]), _format_holds(holder))
+        for holder in found["holders"]
     ]
     columns = ("who", "state", "pieces", "amount", "expiry", "held")
     return f"{head}, all lots together\n{table(columns, rows)}"
 
 
-def _holder_cells(each: dict[str, Any]) -> tuple[str, ...]:
-    who = f"{each['organization']} to {each['receiver']}" if each["receiver"] else None
-    amount = format_amount(each["amount"])
-    if each["held"]:
-        amount += f", {format_amount(each['held'])} held"
-    if each["unverified"]:
-        amount += f", {format_amount(each['unverified'])} unverified"
-    return who or each["organization"], each["outcome"], str(each["pieces"]), amount
+def _holder_cells(holder: dict[str, Any]) -> tuple[str, ...]:
+    who = f"{holder['organization']} to {holder['receiver']}" if holder["receiver"] else None
+    amount = format_amount(holder["amount"])
+    if holder["held"]:
+        amount += f", {format_amount(holder['held'])} held"
+    if holder["unverified"]:
+        amount += f", {format_amount(holder['unverified'])} unverified"
+    return who or holder["organization"], holder["outcome"], str(holder["pieces"]), amount
 
 
-def _format_holds(each: dict[str, Any]) -> str:
-    return ", ".join(each["holds"]) or "-"
+def _format_holds(holder: dict[str, Any]) -> str:
+    return ", ".join(holder["holds"]) or "-"
 
 
-def _format_content(each: dict[str, Any]) -> str:
-    found = [f"{each['pieces']} pieces"] if each["pieces"] else []
-    if each["amount"] is not None:
-        found.append(format_amount(each["amount"]))
-    return f"{' and '.join(found)} of {each['item_class']}"
+def _format_content(content: dict[str, Any]) -> str:
+    found = [f"{content['pieces']} pieces"] if content["pieces"] else []
+    if content["amount"] is not None:
+        found.append(format_amount(content["amount"]))
+    return f"{' and '.join(found)} of {content['item_class']}"
 
 
 def _trace_lines(found: dict[str, Any], number: int, indent: str) -> Iterator[str]:
@@ -363,7 +363,7 @@ def _alert_lines(result: dict[str, Any]) -> Iterator[str]:
         rule="code",
         by="organization",
         when="timestamp_ms",
-        about=lambda each: _format_items(each["things"]),
+        about=lambda row: _format_items(row["things"]),
     )
     if result["alerts"]:
         yield f"alerts for {result['organization']}:"
@@ -371,7 +371,7 @@ def _alert_lines(result: dict[str, Any]) -> Iterator[str]:
         result["alerts"],
         f"no alerts for {result['organization']}",
         alert="kind",
-        what=lambda each: ALERTS[each["kind"]],
+        what=lambda row: ALERTS[row["kind"]],
         about="subject",
         when="since_ms",
         details="details",

@@ -74,7 +74,7 @@ def _range(
 ) -> tuple[int, int] | None:
     if celsius is None:
         return None
-    low, high = (round(each * MILLI) for each in celsius)
+    low, high = (round(degrees * MILLI) for degrees in celsius)
     if not -273_150 <= low < high <= 1_000_000:
         raise click.BadParameter(
             "expected two temperatures in degrees Celsius, the lower one first"
@@ -162,7 +162,7 @@ async def register(session: Session, *, gtin: str, hidden: bool, reset: bool, **
     """
     action = ProductRegister(gtin, None, 0, None, True, None, None)
     if not reset and (known := await registered(session, gtin)) is not None:
-        kept = {name: it for name, it in asdict(known).items() if name in _CORRECTABLE}
+        kept = {name: current for name, current in asdict(known).items() if name in _CORRECTABLE}
         if known.manufacturer is None:
             del kept["packs_expire"]  # Only intakes were exempt from stating an expiry date.
         action = replace(action, **kept)
@@ -193,7 +193,9 @@ async def _own_readers(session: Session) -> tuple[Recipient, ...]:
     session's organization, and also the session's wallet if it lacks the organization's key."""
     members = await session.api.members()
     found = [
-        organization_recipient(each) for each in members if each.id == session.wallet.organization
+        organization_recipient(member)
+        for member in members
+        if member.id == session.wallet.organization
     ]
     return (*found, *(() if session.wallet.organization_keys else (recipient(session.wallet),)))
 
@@ -220,7 +222,9 @@ async def share(session: Session, gtin: str, member: str) -> None:
             f"the serial numbers of {gtin} are not hidden, so there is no key to share",
             fix="to hide serial numbers, register another GTIN with --hidden",
         )
-    (reader,) = (each for each in await session.api.members() if each.id == member)
+    (reader,) = (
+        organization for organization in await session.api.members() if organization.id == member
+    )
     builder = session.api.builder()
     builder.share_product(gtin, secret, member, organization_recipient(reader))
     made = await session.submit(builder, product=gtin, shared_with=member)

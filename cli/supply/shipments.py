@@ -25,5 +25,5 @@ async def file(session: Session, event: str, output: Path) -> None:
     raw = await session.api.shipment_file(event)
     write_atomically(output, raw)
     warnings = re.findall(r"<!--(.*?)-->", raw.decode(errors="replace"))
-    text = "\n".join([f"wrote {output}", *(f"warning: {each}" for each in warnings)])
+    text = "\n".join([f"wrote {output}", *(f"warning: {warning}" for warning in warnings)])
     print_document({"file": str(output), "warnings": warnings}, text)

@@ -50,7 +50,10 @@ def _number(value: float | None) -> str:
 def _figures(row: StockRow) -> tuple[str, ...]:
     unit = row.unit or ("doses" if row.id == row.group else "packs")
     estimates = (row.use_per_day, row.days_of_supply, row.will_expire)
-    rounded = [None if each is None else round(each, 3 if row.unit else 1) for each in estimates]
+    rounded = [
+        None if estimate is None else round(estimate, 3 if row.unit else 1)
+        for estimate in estimates
+    ]
     name = f"{row.name} and equivalents" if row.id == row.group else row.name
     return name, unit, *map(_number, (row.usable, row.held, row.on_the_way, *rounded))
 
@@ -249,8 +252,8 @@ def _has_usable(group: GroupStock, session: Session, goods: str, unit: str) -> b
 @member_command
 async def list_notices(session: Session) -> None:
     """List all members' needs, offers and shortages."""
-    found = [each async for each in session.api.items(endpoints.NOTICES)]
-    print_document({"notices": [to_document(each) for each in found]}, _notices_text(found))
+    found = [notice async for notice in session.api.items(endpoints.NOTICES)]
+    print_document({"notices": [to_document(notice) for notice in found]}, _notices_text(found))
 
 
 def _notices_text(notices: Sequence[Notice]) -> str:
@@ -261,7 +264,7 @@ def _notices_text(notices: Sequence[Notice]) -> str:
         by="organization",
         goods="subject",
         name="name",
-        quantity=lambda each: f"{_number(each['quantity'])} {each['unit']}".strip(),
+        quantity=lambda row: f"{_number(row['quantity'])} {row['unit']}".strip(),
         until="until_ms",
         text="text",
     )

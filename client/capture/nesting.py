@@ -28,10 +28,14 @@ class Nesting:
         """Returns the containers among `items` that each of them is in."""
         if None in keys.values():
             return {}  # A lookup would reveal hidden serial numbers to the node.
-        named = {ledger_name(it, keys.get): it for it in items}
+        named = {ledger_name(identifier, keys.get): identifier for identifier in items}
         await self._load(named)
         return {
-            item: [named[it] for it in reversed(self._containers(name)) if it in named]
+            item: [
+                named[container]
+                for container in reversed(self._containers(name))
+                if container in named
+            ]
             for name, item in named.items()
         }
 
@@ -42,7 +46,7 @@ class Nesting:
             return
         if None in keys.values():
             return  # The event will be rejected.
-        names = {ledger_name(it, keys.get) for it in items_of(event)}
+        names = {ledger_name(identifier, keys.get) for identifier in items_of(event)}
         parent, place = ledger_name(event.parent, keys.get) if event.parent else "", None
         if rule.effect == "pack":
             place = parent, self._emptyings[parent]
@@ -52,7 +56,7 @@ class Nesting:
             names = {parent}
         may_stay = keeps_packed(rule.effect, rule.status)
         await self._load(names)
-        for name, containers in [(it, self._containers(it)) for it in names]:
+        for name, containers in [(name, self._containers(name)) for name in names]:
             is_repeat = place is not None and self._packed.get(name) == place
             if not (is_repeat or (may_stay and names.intersection(containers))):
                 self._packed |= {**dict.fromkeys(containers), name: place}
@@ -60,10 +64,14 @@ class Nesting:
     async def _load(self, names: Collection[str]) -> None:
         """Looks up those of `names` and of the containers around them that are not known yet."""
         for _ in range(NESTED_LEVELS_MAX):
-            if new := [it for it in names if it not in self._packed and len(it) <= ITEM_BYTES_MAX]:
+            if new := [
+                name for name in names if name not in self._packed and len(name) <= ITEM_BYTES_MAX
+            ]:
                 found = zip(new, await self._containers_of(new), strict=False)
-                self._packed |= {name: (it, 0) if it else None for name, it in found}
-            names = {place[0] for it in names if (place := self._packed.get(it))}
+                self._packed |= {
+                    name: (container, 0) if container else None for name, container in found
+                }
+            names = {place[0] for name in names if (place := self._packed.get(name))}
 
     def _containers(self, name: str) -> list[str]:
         """Returns the containers around an item, innermost first."""

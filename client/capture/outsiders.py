@@ -37,7 +37,7 @@ _OTHER_PARTNER: Final = "the goods were not sold to the company that the event n
 
 def glns_of(parties: Sequence[Typed]) -> list[str]:
     """Returns the distinct GLNs in `parties`, an event's list of sources or destinations."""
-    return list(dict.fromkeys(each.id.gln for each in parties if each.id.gln))
+    return list(dict.fromkeys(party.id.gln for party in parties if party.id.gln))
 
 
 def as_intake(
@@ -54,9 +54,9 @@ def as_intake(
     that use goods up count as reports. Raises `InvalidDocument` if one lot has two expiry dates.
     """
     found, expiry = [], dict[tuple[str, str], int]()
-    for each in planned:
-        event = each.parsed()
-        outline, gtins = each.outline(event), products_named(event)
+    for part in planned:
+        event = part.parsed()
+        outline, gtins = part.outline(event), products_named(event)
         effect, labels = rule_of(outline).effect, []
         if effect == "commission":
             labels = [ProductLabel(gtin, *products[gtin]) for gtin in gtins if gtin in products]
@@ -65,15 +65,15 @@ def as_intake(
                 dates = {expiry.setdefault((gtin, lot.lot), lot.expires_ms) for gtin in gtins}
                 if dates - {lot.expires_ms}:
                     cause = "an earlier event gives this lot another expiry date"
-                    raise _refused(each, "intake.two_expiry_dates", "ilmd", cause)
+                    raise _refused(part, "intake.two_expiry_dates", "ilmd", cause)
         is_report = False
-        if not fits_intake(outline) and not each.is_declared and (outline.items or outline.parent):
+        if not fits_intake(outline) and not part.is_declared and (outline.items or outline.parent):
             is_report = bool(outline.readings) or is_adverse(event) or rule_of(outline).spends_goods
         found.append(
             replace(
-                each,
-                binding=each.binding and fits_intake(outline),
-                is_report=each.binding and is_report,
+                part,
+                binding=part.binding and fits_intake(outline),
+                is_report=part.binding and is_report,
                 visibility="parties",
                 tags=(),
                 stepwise=True,
@@ -84,7 +84,7 @@ def as_intake(
     # The ID is public, so it is a keyed hash. The oldest key's tag survives key rotations.
     digest = tags_of(wallet, "", sha256(file).hexdigest())[-1]
     record = intake_record(wallet.author, digest, wallet.principal)
-    return (*(replace(each, file=file, record=record) for each in found[:1]), *found[1:])
+    return (*(replace(first, file=file, record=record) for first in found[:1]), *found[1:])
 
 
 def holds_of_intake(events: Iterable[PlannedEvent]) -> list[PlannedEvent]:
@@ -137,7 +137,7 @@ def with_file(plan: Sequence[PlannedEvent], step: Sequence[PlannedEvent]) -> lis
 
     Any of the transactions can thus store the file, so no goods are taken in without it.
     """
-    return [replace(each, file=plan[0].file, record=plan[0].record) for each in step]
+    return [replace(part, file=plan[0].file, record=plan[0].record) for part in step]
 
 
 def addressed(

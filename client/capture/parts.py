@@ -81,9 +81,9 @@ def parts_of(event: Event, division: Division | None = None) -> Iterator[tuple[s
     if event.type is EventType.TRANSFORMATION:
         shared.setdefault("transformationID", event_id)
     items = list(_lines(event, _ITEM_LISTS))
-    others = _filled(event, [[it] for it in _lines(event, _OTHER_LISTS)])
+    others = _filled(event, [[line] for line in _lines(event, _OTHER_LISTS)])
     if is_count(outline_of(event)):  # Without an item, a part would state the whole stock.
-        others = [items[:1] + it for it in others]
+        others = [items[:1] + group for group in others]
     # Quantities get the first numbers, which never change, so no attempt can repeat them. They are
     # sent last, or they could be taken out of the listed containers.
     parts = sorted(_item_parts(event, items, division or Division(), len(others) + 1).items())
@@ -115,7 +115,7 @@ def is_divided(event: Event) -> bool:
         return False
     items = (*items_of(event), *event.outputs)
     quantities = event.quantities + event.child_quantities + event.input_quantities
-    lots = {each.epc_class for each in quantities + event.output_quantities}
+    lots = {quantity.epc_class for quantity in quantities + event.output_quantities}
     products = set(map(_group, items))
     size = sum(map(_size, items)) + _QUANTITY_SIZE * len(lots) + _readings_size(event)
     # The commissioning in an intake also carries the name of each product.
@@ -128,10 +128,10 @@ def _item_parts(
     event: Event, lines: Sequence[_Line], division: Division, first: int
 ) -> dict[int, dict[str, Value]]:
     """Returns the fields of the parts that list the items `lines`, by number from `first`."""
-    left, parts = {it.named: it for it in lines}, {}
+    left, parts = {line.named: line for line in lines}, {}
     for number, part in division.captured.items():
         if number >= first:
-            kept = [left.pop(it) for it in items_of(part) if it in left]
+            kept = [left.pop(identifier) for identifier in items_of(part) if identifier in left]
             if event.error_declaration and not kept:
                 continue  # A later attempt has put the items of this recording into other parts.
             parts[number] = _lists(kept) | ({_IS_LAST: True} if _IS_LAST in part.raw else {})
@@ -142,7 +142,11 @@ def _item_parts(
         # The event on the chain is complete, so this is another one, and has to be rejected.
         return _item_parts(event, lines, Division(), first)
     parts.update(
-        zip((it for it in count(first) if it not in parts), map(_lists, new), strict=False)
+        zip(
+            (number for number in count(first) if number not in parts),
+            map(_lists, new),
+            strict=False,
+        )
     )
     if len(new) > gaps:
         parts[max(parts)][_IS_LAST] = True
@@ -157,19 +161,19 @@ def _units(
     for item, line in lines.items():
         families.setdefault(next(iter(division.around.get(item, ())), item), []).append(line)
     for outermost, family in families.items():
-        family.sort(key=lambda it: len(division.around.get(it.named, ())))
-        size, groups = sum(it.size for it in family), {it.group for it in family}
+        family.sort(key=lambda line: len(division.around.get(line.named, ())))
+        size, groups = sum(line.size for line in family), {line.group for line in family}
         if outermost in lines and _fits(event, size, groups):
             yield family
         else:
-            yield from ([it] for it in family)
+            yield from ([line] for line in family)
 
 
 def _filled(event: Event, units: Sequence[list[_Line]], parts_min: int = 0) -> list[list[_Line]]:
     """Fills parts with `units`, in their order. There are at least `parts_min` if possible."""
     parts, groups, size = list[list[_Line]](), set[str](), 0
     for index, unit in enumerate(units):
-        own_size, own_groups = sum(it.size for it in unit), {it.group for it in unit}
+        own_size, own_groups = sum(line.size for line in unit), {line.group for line in unit}
         size, groups = size + own_size, groups | own_groups
         is_needed = not parts or len(parts) + len(units) - index <= parts_min
         if is_needed or not _fits(event, size, groups):
@@ -197,7 +201,7 @@ def _lines(event: Event, fields: Iterable[str]) -> Iterator[_Line]:
         for entry in cast("list[Value]", event.raw.get(name, [])):
             uri = entry["epcClass"] if isinstance(entry, dict) else entry
             found.setdefault(parse_identifier(cast("str", uri)), []).append(entry)
-        for named, entries in sorted(found.items(), key=lambda each: each[0].text):
+        for named, entries in sorted(found.items(), key=lambda pair: pair[0].text):
             if isinstance(entries[0], dict):
                 yield _Line(name, named, entries, named.text, _QUANTITY_SIZE)
             else:

@@ -233,7 +233,8 @@ def _whole_id(event: Event, patient: str | None, wallet: Wallet) -> str:
     event_id, _ = standalone(event)
     tag = b"" if patient is None else tags_of(wallet, patient, event_id)[-1]
     return derived_id(
-        event_id, " ".join([tag.hex(), *sorted(it.id.text for it in event.destinations)])
+        event_id,
+        " ".join([tag.hex(), *sorted(destination.id.text for destination in event.destinations)]),
     )
 
 
@@ -263,12 +264,12 @@ def in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
             limit = limits.get(event.event_id, len(events))
             limits[event.event_id] = min(limit, first.get(name, limit))
 
-    def place(each: tuple[int, Event]) -> tuple[int, bool]:
-        index, event = each
+    def place(numbered: tuple[int, Event]) -> tuple[int, bool]:
+        index, event = numbered
         return min((index, True), (limits.get(event.event_id, len(events)), False))
 
     listed = sorted(enumerate(events), key=place)
-    runs = groupby(listed, lambda each: each[1].error_declaration is None)
+    runs = groupby(listed, lambda numbered: numbered[1].error_declaration is None)
     for is_sortable, run in runs:
         given = list(run)
         times = [event.event_time_ms for _, event in given]
@@ -285,11 +286,11 @@ def _by_time(listed: list[tuple[int, Event]]) -> list[tuple[int, Event]]:
     first_ms, times = dict[str, int](), dict[int, int]()
     for index, event in reversed(listed):
         named = (*event.epcs, *event.children, *event.inputs, *filter(None, [event.parent]))
-        packs = [it.text for it in named if it.kind is Kind.SGTIN]
+        packs = [identifier.text for identifier in named if identifier.kind is Kind.SGTIN]
         at_ms = event.event_time_ms
         is_new = (event.type, event.action) == (EventType.OBJECT, Action.ADD)
-        made = (it.text for it in (event.epcs if is_new else event.outputs))
-        times[index] = at_ms = min([at_ms, *(first_ms.get(it, at_ms) for it in made)])
+        made = (identifier.text for identifier in (event.epcs if is_new else event.outputs))
+        times[index] = at_ms = min([at_ms, *(first_ms.get(name, at_ms) for name in made)])
         if not is_new:
-            first_ms |= {it: min(first_ms.get(it, at_ms), at_ms) for it in packs}
-    return sorted(listed, key=lambda it: times[it[0]])
+            first_ms |= {pack: min(first_ms.get(pack, at_ms), at_ms) for pack in packs}
+    return sorted(listed, key=lambda numbered: times[numbered[0]])

@@ -100,16 +100,16 @@ def seal_to_each(
     seals: list[SealedKey] = []
     left_out: list[bytes] = []
     error: InvalidMessage | None = None
-    for each in recipients:
-        if each.key is None:
+    for recipient in recipients:
+        if recipient.key is None:
             continue
         try:
-            sealed = seal(secret, each.key, info(each.id))
+            sealed = seal(secret, recipient.key, info(recipient.id))
         except InvalidMessage as unusable:
-            left_out.append(each.id)
+            left_out.append(recipient.id)
             error = unusable
         else:
-            seals.append(SealedKey(each.id, each.key.suite, sealed))
+            seals.append(SealedKey(recipient.id, recipient.key.suite, sealed))
     if not seals:
         raise error or InvalidMessage("seals.count", "recipients", "no recipient has a key")
     return tuple(seals), tuple(left_out)
@@ -122,10 +122,10 @@ def seal_category_key(
 
     Raises `InvalidMessage` if a recipient is repeated or none has a usable key.
     """
-    ordered = sorted(recipients, key=lambda each: each.id)
+    ordered = sorted(recipients, key=lambda recipient: recipient.id)
     if not 1 <= len(ordered) <= RECIPIENTS_MAX:
         raise InvalidMessage("seals.count", "recipients", f"expected 1 to {RECIPIENTS_MAX} readers")
-    if len({each.id for each in ordered}) != len(ordered):
+    if len({recipient.id for recipient in ordered}) != len(ordered):
         raise InvalidMessage("seals.repeated_recipient", "recipients", "duplicate recipient")
     seals, left_out = seal_to_each(
         key.secret, ordered, lambda recipient: _context(chain_id, key.name, recipient)
@@ -166,7 +166,7 @@ def open_category_key(
 def check_seals(seals: Seals) -> Seals:
     """Validates and returns `seals`, a list of sealed keys. Raises `InvalidMessage` if recipients
     are repeated or out of order."""
-    ids = [each.recipient for each in seals.seals]
+    ids = [seal.recipient for seal in seals.seals]
     if ids != sorted(set(ids)):
         raise InvalidMessage("seals.order", "seals.seals", "recipients must be unique and sorted")
     return seals

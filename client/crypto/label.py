@@ -39,7 +39,7 @@ _DECODER: Final = msgspec.json.Decoder(
 def encode_label(kind: str, date: str = "", code: str = "", title: str = "") -> bytes:
     """Encodes a record label from a FHIR resource's type (`kind`), clinical `date`, clinical `code`
     (such as `loinc-6301-6`) and `title`. Unknown parts are empty."""
-    raw = "\n".join(" ".join(each.split()) for each in (kind, date, code, title)).encode()
+    raw = "\n".join(" ".join(field.split()) for field in (kind, date, code, title)).encode()
     if len(raw) > LABEL_BYTES:
         raw = raw[: LABEL_BYTES - len(_ELLIPSIS)].decode(errors="ignore").encode() + _ELLIPSIS
     return raw.ljust(LABEL_BYTES, b"\0")

@@ -77,7 +77,7 @@ def seal_note(
     raw = message.encode()
     if not 1 <= len(raw) <= NOTE_BYTES_MAX:
         raise InvalidMessage("note.size", "note", f"a note must have 1 to {NOTE_BYTES_MAX} bytes")
-    ordered = sorted(recipients, key=lambda each: each.id)
+    ordered = sorted(recipients, key=lambda recipient: recipient.id)
     if not 1 <= len(ordered) <= RECIPIENTS_MAX:
         raise InvalidMessage(
             "note.recipients", "recipients", f"expected 1 to {RECIPIENTS_MAX} readers"

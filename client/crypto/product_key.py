@@ -51,7 +51,7 @@ def seal_product_key(
     assert len(secret) == KEY_BYTES, "a product key must be 32 bytes long"
     if not 1 <= len(recipients) <= RECIPIENTS_MAX:
         raise InvalidMessage("seals.count", "recipients", f"expected 1 to {RECIPIENTS_MAX} readers")
-    ordered = sorted(recipients, key=lambda each: each.id)
+    ordered = sorted(recipients, key=lambda recipient: recipient.id)
     seals, left_out = seal_to_each(
         secret, ordered, lambda recipient: _info(chain_id, gtin, recipient)
     )

@@ -47,7 +47,7 @@ def split(
     """Splits `key` afresh. Returns the attachment with both sealed shares, and their ledger
     entries. Raises `InvalidMessage` if a custodian's public key is unusable."""
     # A retried request can repeat `random`, which must repeat no share for another key or holder.
-    holders = [(each.id, each.encryption_key.hash) for each in custodians.members]
+    holders = [(custodian.id, custodian.encryption_key.hash) for custodian in custodians.members]
     context = msgpack.encode(("medlock first share", chain_id, key.name.parts, key.secret, holders))
     first = CategoryKey(key.name, hmac.digest(random(KEY_BYTES), context, "sha256"))
     seals, shares = [], []
@@ -55,7 +55,7 @@ def split(
         recipient = Recipient(organization_owner(member.id), member.encryption_key)
         seals.append(SEALS.decode(seal_category_key(share, chain_id, (recipient,)).raw).seals[0])
         shares.append(Share(member.id, member.encryption_key.hash, commitment_of(share)))
-    seals.sort(key=lambda each: each.recipient)
+    seals.sort(key=lambda seal: seal.recipient)
     return SEALS.encode(Seals(tuple(seals))), tuple(shares)
 
 

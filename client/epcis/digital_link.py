@@ -53,7 +53,8 @@ def parse_link(text: str, where: str = "") -> Identifier | None:
     first = written.index("gtin") if "gtin" in written[:-1] else None
     if first is not None and _LEADING_DIGITS.match(written[first + 1]):
         segments = [
-            it if (at - first) % 2 else SHORT_NAMES.get(it, it) for at, it in enumerate(written)
+            segment if (at - first) % 2 else SHORT_NAMES.get(segment, segment)
+            for at, segment in enumerate(written)
         ]
     if host == _GS1_HOST:
         return _on_gs1(segments, where)

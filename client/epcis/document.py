@@ -139,10 +139,10 @@ def _from_xml(raw: bytes) -> Document:
         # Events are stored as JSON, so they must also be within the limits of its parser.
         document = _from_json(fhir_json.canonical(converted))
     except InvalidDocument as error:
-        placed = (replace(each, pointer=xml.place(each.pointer)) for each in error.faults)
+        placed = (replace(fault, pointer=xml.place(fault.pointer)) for fault in error.faults)
         raise InvalidDocument(tuple(placed)) from None
     events = zip(document.events, xml.places, strict=True)
-    return replace(document, events=tuple(replace(each, place=at) for each, at in events))
+    return replace(document, events=tuple(replace(event, place=at) for event, at in events))
 
 
 def _from_json(raw: bytes) -> Document:

@@ -115,8 +115,8 @@ def capture_of(
     raises `InvalidMessage`. In a recording, it is omitted.
     """
     names, quantities = _items(event)
-    devices = tuple(each for each in names if _is_device(event, each))
-    items = [each for each in names if each not in devices]
+    devices = tuple(name for name in names if _is_device(event, name))
+    items = [name for name in names if name not in devices]
 
     def or_default(read: Callable[[], T], default: T) -> T:
         try:
@@ -176,7 +176,7 @@ def _as_given(added: SupplyCapture) -> SupplyCapture:
 
 
 def has_ward_source(event: Event) -> bool:
-    return any(_known_term(it.type, (), [WARD]) for it in event.sources)
+    return any(_known_term(source.type, (), [WARD]) for source in event.sources)
 
 
 def _with_ward(action: SupplyCapture) -> SupplyCapture:
@@ -194,10 +194,10 @@ def _with_ward(action: SupplyCapture) -> SupplyCapture:
 
 def _or_unspecified(quantities: tuple[Quantity, ...]) -> tuple[Quantity, ...]:
     """Gives a lot or product the one amount `UNSPECIFIED` if any of its quantities is missing."""
-    vague = {each.epc_class for each in quantities if each.quantity is None}
+    vague = {quantity.epc_class for quantity in quantities if quantity.quantity is None}
     return (
-        *(each for each in quantities if each.epc_class not in vague),
-        *(Quantity(each, Decimal(1), UNSPECIFIED.unit) for each in vague),
+        *(quantity for quantity in quantities if quantity.epc_class not in vague),
+        *(Quantity(epc_class, Decimal(1), UNSPECIFIED.unit) for epc_class in vague),
     )
 
 
@@ -206,9 +206,9 @@ def _digest(text: str) -> bytes | None:
 
 
 def parties_named(event: Event) -> tuple[str, ...]:
-    named = [each.id for each in (*event.destinations, *event.sources)]
-    named += [each for each in (event.biz_location, event.read_point) if each]
-    return tuple(dict.fromkeys(each.gln for each in named if each.gln))
+    named = [party.id for party in (*event.destinations, *event.sources)]
+    named += [place for place in (event.biz_location, event.read_point) if place]
+    return tuple(dict.fromkeys(place.gln for place in named if place.gln))
 
 
 def products_named(event: Event) -> tuple[str, ...]:
@@ -216,15 +216,17 @@ def products_named(event: Event) -> tuple[str, ...]:
     names, quantities = _items(event)
     parents = [event.parent] if event.parent else []
     named = [*names, *event.outputs, *parents]
-    named += [each.epc_class for each in (*quantities, *event.output_quantities)]
-    return tuple(sorted({each.gtin for each in named if each.gtin}))
+    named += [quantity.epc_class for quantity in (*quantities, *event.output_quantities)]
+    return tuple(sorted({identifier.gtin for identifier in named if identifier.gtin}))
 
 
 def serials_named(event: Event) -> tuple[str, ...]:
     """Returns the sorted GTINs of the items that `event` identifies by serial number."""
     parents = [event.parent] if event.parent else []
     named = [*_items(event).names, *event.outputs, *parents]
-    return tuple(sorted({each.gtin for each in named if each.gtin and each.serial}))
+    return tuple(
+        sorted({identifier.gtin for identifier in named if identifier.gtin and identifier.serial})
+    )
 
 
 def step_of(biz_step: str) -> str:
@@ -304,7 +306,7 @@ def _is_device(event: Event, identifier: Identifier) -> bool:
 
 def _devices(identifiers: Sequence[Identifier]) -> tuple[bytes, ...]:
     _check_count(identifiers, DEVICES_MAX, "devices")
-    return tuple(sorted({_device(each, "devices") for each in identifiers}))
+    return tuple(sorted({_device(identifier, "devices") for identifier in identifiers}))
 
 
 def _device(identifier: Identifier, field: str) -> bytes:
@@ -330,9 +332,9 @@ def _known_term(text: str, words: Collection[str], own: Collection[str]) -> str:
 def _conditions(event: Event) -> tuple[str, ...]:
     """Returns the persistent dispositions (lasting conditions of goods) that `event` sets or
     clears, and its sensor alerts, as one sorted list. Cleared ones have the prefix `-`."""
-    found = {each for each in event.persistent_set if each in DISPOSITIONS.words}
-    found |= {f"{ENDS}{each}" for each in event.persistent_unset if each in DISPOSITIONS.words}
-    found |= {each.exception for each in event.sensor_reports} & SENSOR_ALERTS.words
+    found = {word for word in event.persistent_set if word in DISPOSITIONS.words}
+    found |= {f"{ENDS}{word}" for word in event.persistent_unset if word in DISPOSITIONS.words}
+    found |= {report.exception for report in event.sensor_reports} & SENSOR_ALERTS.words
     return tuple(sorted(found))
 
 
@@ -343,7 +345,7 @@ def _timestamp(milliseconds: int, field: str) -> int:
 
 
 def _printable(text: str, chars_max: int, field: str) -> str:
-    if not 1 <= len(text) <= chars_max or not all("!" <= each <= "~" for each in text):
+    if not 1 <= len(text) <= chars_max or not all("!" <= character <= "~" for character in text):
         raise InvalidMessage(
             "facts.name", field, f"an ID must be 1 to {chars_max} printable ASCII characters"
         )
@@ -402,7 +404,7 @@ def _amounts(
     if not binding:
         found = dict(list(found.items())[:QUANTITIES_MAX])
     _check_count(list(found), QUANTITIES_MAX, field)
-    return tuple(ClassQuantity(*each) for each in sorted(found.items()))
+    return tuple(ClassQuantity(*total) for total in sorted(found.items()))
 
 
 def _sum(before: Amount | None, quantity: Quantity, field: str) -> Amount:
@@ -437,7 +439,9 @@ def _lot(event: Event) -> LotFacts | None:
     if not is_created and event.type is not EventType.TRANSFORMATION:
         return None
     identifiers = event.outputs if event.type is EventType.TRANSFORMATION else event.epcs
-    lots = {each.lot for each in identifiers if each.lot} | {event.lot_number} - {""}
+    lots = {identifier.lot for identifier in identifiers if identifier.lot} | {event.lot_number} - {
+        ""
+    }
     if len(lots) > 1:
         raise InvalidMessage("facts.lot", "lot", "an event can create only one lot")
     if not lots:
@@ -445,7 +449,7 @@ def _lot(event: Event) -> LotFacts | None:
             return None
         # The class of a quantity names its lot, so the event need not repeat the number.
         quantities = event.quantities if is_created else event.output_quantities
-        lots = {each.epc_class.lot for each in quantities}
+        lots = {quantity.epc_class.lot for quantity in quantities}
         if identifiers or len(lots) != 1 or "" in lots:
             raise InvalidMessage(
                 "facts.lot", "lot", "an expiry date requires one lot; set cbvmda:lotNumber"
@@ -474,7 +478,7 @@ def receiver_of(event: Event, parties: Mapping[str, str]) -> str | None:
 
 def _member_among(listed: Sequence[Typed], parties: Mapping[str, str]) -> str | None:
     for kind in _RECEIVERS:
-        named = {each.id.gln for each in listed if each.type == kind}
+        named = {party.id.gln for party in listed if party.type == kind}
         if len(named) > 1:
             raise InvalidMessage(
                 "facts.receiver", "receiver", "a shipment can have only one receiver"
@@ -503,9 +507,9 @@ def _readings(event: Event, *, is_optional: bool) -> tuple[Reading, ...]:
 
 def _reading(report: SensorReport, event_time_ms: int) -> Reading | None:
     values = [
-        each
-        for each in (report.value, report.minimum, report.maximum, report.mean)
-        if each is not None
+        measured
+        for measured in (report.value, report.minimum, report.maximum, report.mean)
+        if measured is not None
     ]
     if not values:
         return None

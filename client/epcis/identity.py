@@ -38,5 +38,5 @@ def event_identity(document: bytes) -> EventIdentity:
     )
 
 
-def is_same(one: bytes, other: bytes) -> bool:
-    return one == other or event_identity(one) == event_identity(other)
+def is_same(first: bytes, second: bytes) -> bool:
+    return first == second or event_identity(first) == event_identity(second)

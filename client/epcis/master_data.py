@@ -44,9 +44,9 @@ def read_products(header: Value) -> dict[str, ProductData]:
 
 def _product(element: Value) -> ProductData:
     given = {
-        term[1]: _text(each.get("attribute"))
-        for each in _objects(element, "attributes")
-        if (term := _TERM.match(_text(each.get("id"))))
+        term[1]: _text(attribute.get("attribute"))
+        for attribute in _objects(element, "attributes")
+        if (term := _TERM.match(_text(attribute.get("id"))))
     }
     name = given.get("regulatedProductName") or given.get("descriptionShort")
     parts = (name, given.get("strengthDescription"), given.get("dosageFormType"))
@@ -57,7 +57,11 @@ def _product(element: Value) -> ProductData:
 
 def _objects(parent: Value, name: str) -> list[dict[str, Value]]:
     listed = parent.get(name) if isinstance(parent, dict) else None
-    return [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
+    return (
+        [element for element in listed if isinstance(element, dict)]
+        if isinstance(listed, list)
+        else []
+    )
 
 
 def _text(value: Value) -> str:

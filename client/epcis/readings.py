@@ -36,25 +36,29 @@ class _Run(NamedTuple):
 def summarized(readings: Sequence[Reading]) -> tuple[Reading, ...]:
     """Returns at most `READINGS_MAX` readings that cover `readings`, in the order in which the
     ledger must apply them. All readings without a device become one."""
-    manual = [each for each in readings if each.device is None]
-    logged = sorted((each for each in readings if each.device is not None), key=_order)
+    manual = [reading for reading in readings if reading.device is None]
+    logged = sorted((reading for reading in readings if reading.device is not None), key=_order)
     if len(logged) + bool(manual) <= READINGS_MAX:
         return tuple(sorted(logged + _as_manual(manual), key=_order))
     devices = dict[bytes | None, list[Reading]]()
-    for each in logged:
-        devices.setdefault(each.device, []).append(each)
-    series = sorted(devices.values(), key=lambda each: _width(_merged(each)), reverse=True)
+    for reading in logged:
+        devices.setdefault(reading.device, []).append(reading)
+    series = sorted(
+        devices.values(), key=lambda of_device: _width(_merged(of_device)), reverse=True
+    )
     kept = series[:_DEVICES_KEPT]
-    manual += [each for dropped in series[_DEVICES_KEPT:] for each in dropped]
+    manual += [reading for dropped in series[_DEVICES_KEPT:] for reading in dropped]
     runs = []
     for own in kept:
         first_ms = own[0].from_ms
-        last_ms = max((each.to_ms for each in logged if each.from_ms < first_ms), default=first_ms)
+        last_ms = max(
+            (reading.to_ms for reading in logged if reading.from_ms < first_ms), default=first_ms
+        )
         runs += _runs(own, min(last_ms, first_ms), max(1, _GAPS_KEPT // len(kept)))
     while (excess := len(runs) + bool(manual) - READINGS_MAX) > 0:
         runs = _merge_cheapest(runs, (excess + 1) // 2)
-    runs.sort(key=lambda each: (each.start_ms, each.is_mergeable))
-    return (*(each.reading for each in runs), *_as_manual(manual))
+    runs.sort(key=lambda run: (run.start_ms, run.is_mergeable))
+    return (*(run.reading for run in runs), *_as_manual(manual))
 
 
 def _runs(readings: Sequence[Reading], last_ms: int, gaps: int) -> list[_Run]:
@@ -62,26 +66,28 @@ def _runs(readings: Sequence[Reading], last_ms: int, gaps: int) -> list[_Run]:
     first reading and of those after the `gaps` longest pauses. `last_ms` is when any device last
     reported before them."""
     spans, pauses = [], []
-    for index, each in enumerate(readings):
-        pauses.append((each.from_ms - last_ms, index))
+    for index, reading in enumerate(readings):
+        pauses.append((reading.from_ms - last_ms, index))
         # As in the ledger, an instant stands for the time since the previous reading.
-        since_ms = min(last_ms, each.from_ms) if each.from_ms == each.to_ms else each.from_ms
-        spans.append(replace(each, from_ms=since_ms))
-        last_ms = max(last_ms, each.to_ms)
+        since_ms = (
+            min(last_ms, reading.from_ms) if reading.from_ms == reading.to_ms else reading.from_ms
+        )
+        spans.append(replace(reading, from_ms=since_ms))
+        last_ms = max(last_ms, reading.to_ms)
     fixed, runs = {0, *(index for _, index in nlargest(gaps, pauses[1:]))}, []
-    for index, (each, span) in enumerate(zip(readings, spans, strict=True)):
+    for index, (reading, span) in enumerate(zip(readings, spans, strict=True)):
         if index in fixed:
-            runs.append(_Run(each.from_ms, is_mergeable=False, reading=each))
-        runs.append(_Run(each.from_ms, is_mergeable=True, reading=span))
+            runs.append(_Run(reading.from_ms, is_mergeable=False, reading=reading))
+        runs.append(_Run(reading.from_ms, is_mergeable=True, reading=span))
     return runs
 
 
 def _merge_cheapest(runs: Sequence[_Run], count: int) -> list[_Run]:
     """Merges up to `count` pairs of neighbors, and at least one."""
     costs = [
-        (_cost(one.reading, other.reading), index)
-        for index, (one, other) in enumerate(pairwise(runs), 1)
-        if one.is_mergeable and other.is_mergeable
+        (_cost(earlier.reading, later.reading), index)
+        for index, (earlier, later) in enumerate(pairwise(runs), 1)
+        if earlier.is_mergeable and later.is_mergeable
     ]
     chosen, merged = {index for _, index in nsmallest(count, costs)}, list[_Run]()
     for index, run in enumerate(runs):
@@ -93,12 +99,15 @@ def _merge_cheapest(runs: Sequence[_Run], count: int) -> list[_Run]:
     return merged
 
 
-def _cost(one: Reading, other: Reading) -> list[int]:
+def _cost(first: Reading, second: Reading) -> list[int]:
     """Returns how much merging would overstate: first in limits crossed, then in degrees, each
     multiplied by the time that is affected."""
-    both = _merged([one, other])
+    both = _merged([first, second])
     return [
-        sum((size(both) - size(each)) * (each.to_ms - each.from_ms + 1) for each in (one, other))
+        sum(
+            (size(both) - size(reading)) * (reading.to_ms - reading.from_ms + 1)
+            for reading in (first, second)
+        )
         for size in (_limits_crossed, _width)
     ]
 
@@ -114,10 +123,10 @@ def _width(reading: Reading) -> int:
 def _merged(readings: Sequence[Reading]) -> Reading:
     return Reading(
         device=readings[0].device,
-        from_ms=min(each.from_ms for each in readings),
-        to_ms=max(each.to_ms for each in readings),
-        min_mc=min(each.min_mc for each in readings),
-        max_mc=max(each.max_mc for each in readings),
+        from_ms=min(reading.from_ms for reading in readings),
+        to_ms=max(reading.to_ms for reading in readings),
+        min_mc=min(reading.min_mc for reading in readings),
+        max_mc=max(reading.max_mc for reading in readings),
     )
 
 

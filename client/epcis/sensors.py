@@ -184,10 +184,12 @@ def repaired(elements: Value, prefixes: Mapping[str, str]) -> Value:
     """Returns a valid `sensorElementList` with all that is usable in `elements`, or `elements`
     itself if it has too many entries."""
     listed = _as_list(elements)
-    reports = (it.get("sensorReport") if isinstance(it, dict) else it for it in listed)
-    if len(listed) + sum(len(_as_list(it)) for it in reports) > _REPAIRED_MAX:
+    reports = (
+        element.get("sensorReport") if isinstance(element, dict) else element for element in listed
+    )
+    if len(listed) + sum(len(_as_list(of_element)) for of_element in reports) > _REPAIRED_MAX:
         return elements
-    return [_repaired_element(each, prefixes) for each in listed]
+    return [_repaired_element(element, prefixes) for element in listed]
 
 
 def _as_list(value: Value) -> list[Value]:
@@ -202,32 +204,38 @@ def _is_valid(read: Callable[[FieldReader], object], prefixes: Mapping[str, str]
 def _repaired_element(value: Value, prefixes: Mapping[str, str]) -> Value:
     def is_valid(fields: _Object) -> bool:
         element: Value = {"sensorReport": [{"exception": _ALARM}], **fields}
-        return _is_valid(lambda it: read_sensor_elements(it, [element], ""), prefixes)
+        return _is_valid(lambda reader: read_sensor_elements(reader, [element], ""), prefixes)
 
-    if _is_valid(lambda it: read_sensor_elements(it, [value], ""), prefixes):
+    if _is_valid(lambda reader: read_sensor_elements(reader, [value], ""), prefixes):
         return value
     found: _Object = dict(value) if isinstance(value, dict) else {"sensorReport": value}
     listed = _as_list(found.pop("sensorReport", None) or [])
     metadata = found.pop("sensorMetadata", None)
     if not isinstance(metadata, dict):
         found, metadata = found | ({} if metadata is None else {"sensorMetadata": metadata}), {}
-    unread = {name: it for name, it in found.items() if not is_valid({name: it})}
-    wrong = {name for name, it in metadata.items() if not is_valid({"sensorMetadata": {name: it}})}
+    unread = {name: field for name, field in found.items() if not is_valid({name: field})}
+    wrong = {
+        name for name, field in metadata.items() if not is_valid({"sensorMetadata": {name: field}})
+    }
     if not is_valid({"sensorMetadata": {name: metadata[name] for name in metadata.keys() - wrong}}):
         wrong |= _TIMES  # They are in the wrong order.
-    reports: list[_Object] = [it if isinstance(it, dict) else {"value": it} for it in listed]
+    reports: list[_Object] = [
+        report if isinstance(report, dict) else {"value": report} for report in listed
+    ]
     undated = _TIMES.isdisjoint(metadata)
     times = (
-        {"exception": _ALARM, "time": it.get("time")} for it in reports if undated or "time" in it
+        {"exception": _ALARM, "time": report.get("time")}
+        for report in reports
+        if undated or "time" in report
     )
     # Without its time, which may be in an unknown field, a logger's reading must not prove that the
     # goods were in range.
-    is_timed = not wrong & _TIMES and all(is_valid({"sensorReport": [it]}) for it in times)
+    is_timed = not wrong & _TIMES and all(is_valid({"sensorReport": [timed]}) for timed in times)
     wrong |= set() if is_timed else {"deviceID"}
     element = _set_aside(found, set(unread))
     if metadata:
         element["sensorMetadata"] = _set_aside(metadata, wrong)
-    kept = [_repaired_report(it, prefixes, is_timed=is_timed) for it in reports]
+    kept = [_repaired_report(report, prefixes, is_timed=is_timed) for report in reports]
     # Unknown fields in an element without reports may be its misspelled readings.
     if (unread and not reports) or _may_hide_alarm(unread) or _may_hide_alarm(metadata):
         kept.append({"type": _INVALID, "exception": _ALARM})
@@ -240,14 +248,18 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
     certain that no temperature was lost."""
 
     def is_valid(fields: _Object) -> bool:
-        return _is_valid(lambda it: _report(it, fields, "", None, (None, None)), prefixes)
+        return _is_valid(lambda reader: _report(reader, fields, "", None, (None, None)), prefixes)
 
     wrong = set() if is_timed else {"deviceID"} & found.keys()
     if not wrong and is_valid(found):
         return found
-    wrong |= {name for name, it in found.items() if not is_valid({"exception": _ALARM, name: it})}
+    wrong |= {
+        name for name, field in found.items() if not is_valid({"exception": _ALARM, name: field})
+    }
     report = _set_aside(found, wrong)
-    units = {"uom"} if found.get("uom") else {it for it in wrong if re.fullmatch(_UNIT_FIELD, it)}
+    units = (
+        {"uom"} if found.get("uom") else {name for name in wrong if re.fullmatch(_UNIT_FIELD, name)}
+    )
     for name in sorted(wrong):
         text = str(found[name]).strip().lower() if isinstance(found[name], str) else ""
         if name in _MEASURED and re.fullmatch(r"-?(0|[1-9][0-9]{0,9})(\.[0-9]{1,20})?", text):
@@ -292,6 +304,8 @@ def _set_aside(found: _Object, wrong: set[str]) -> _Object:
     """Returns `found` with its `wrong` fields moved into an extension."""
     if wrong.isdisjoint(found):
         return dict(found)
-    invalid: Value = {name: it for name, it in found.items() if name in wrong or name == _INVALID}
-    kept = {name: it for name, it in found.items() if name not in wrong}
+    invalid: Value = {
+        name: field for name, field in found.items() if name in wrong or name == _INVALID
+    }
+    kept = {name: field for name, field in found.items() if name not in wrong}
     return kept | {_INVALID: canonical(invalid).decode()}

@@ -108,7 +108,9 @@ def as_urn(
     body = _body(identifier, layout)
     rest = body[1:] if layout.moved else body
     length = company_prefix_length or identifier.company_prefix_length
-    length = length or max([len(each) for each in company_prefixes if rest.startswith(each)] or [0])
+    length = length or max(
+        [len(prefix) for prefix in company_prefixes if rest.startswith(prefix)] or [0]
+    )
     prefix = rest[:length]
     if length not in COMPANY_PREFIX_DIGITS or len(prefix) != length or not prefix.isdecimal():
         raise InvalidMessage(

@@ -343,8 +343,8 @@ def _ilmd(fields: _Fields, kind: EventType) -> tuple[str, date | None]:
     if not is_add:
         reader.faults.add("epcis.ilmd", at, "ilmd is allowed only in events that create items")
     # Systems with fixed-width fields pad the number, and a recall of the printed one must match it.
-    lots = [reader.text(*it).strip() for it in _lot_fields(_LOT_NUMBER, ilmd, fields)]
-    days = [reader.day(*it) for it in _lot_fields(_EXPIRATION, ilmd, fields)]
+    lots = [reader.text(*field).strip() for field in _lot_fields(_LOT_NUMBER, ilmd, fields)]
+    days = [reader.day(*field) for field in _lot_fields(_EXPIRATION, ilmd, fields)]
     if len(set(lots)) > 1 or len(set(days)) > 1:
         reader.faults.add("epcis.contradiction", at, "ilmd has conflicting lots or expiry dates")
     return (lots[0] if lots else ""), (days[0] if days else None)
@@ -353,9 +353,11 @@ def _ilmd(fields: _Fields, kind: EventType) -> tuple[str, date | None]:
 def _lot_fields(term: str, ilmd: _Fields, event: _Fields) -> list[tuple[Value, str]]:
     """Returns the value and pointer of each field that states `term`. Without a standard one, it
     falls back on extensions that have a value, because EPCIS 1.0 had no ILMD."""
-    names = [it for it in (f"cbvmda:{term}", f"{MASTER_DATA}:{term}", term) if it in ilmd.found]
+    names = [
+        name for name in (f"cbvmda:{term}", f"{MASTER_DATA}:{term}", term) if name in ilmd.found
+    ]
     if names:
-        return [(ilmd.found[it], ilmd.pointer(it)) for it in names]
+        return [(ilmd.found[name], ilmd.pointer(name)) for name in names]
     found = []
     for place in (ilmd, event):
         for name, value in place.found.items():

@@ -107,19 +107,19 @@ class _Node:
         """Returns the child elements called `name`, in any namespace."""
         if self._by_name is None:
             self._by_name = {}
-            for each in self.children:
-                self._by_name.setdefault(each.name, []).append(each)
+            for child in self.children:
+                self._by_name.setdefault(child.name, []).append(child)
         return self._by_name.get(name, [])
 
     def below(self, *path: str) -> list[_Node]:
         """Returns the descendants at a path of element names, given as one argument per level."""
         found = [self]
         for name in path:
-            found = [child for each in found for child in each.children if child.term == name]
+            found = [child for parent in found for child in parent.children if child.term == name]
         return found
 
     def text_of(self, name: str) -> str:
-        return next((each.text for each in self.below(name)), "")
+        return next((node.text for node in self.below(name)), "")
 
 
 def is_xml(raw: bytes) -> bool:
@@ -191,7 +191,9 @@ class _Parser:
         if len(self._open) > DEPTH_MAX:
             self._refuse("xml.too_deep", f"the XML is over {DEPTH_MAX} levels deep")
         scope = self._open[-1][0].scope
-        for key in [each for each in attributes if each.partition(":")[0] == "xmlns"]:
+        for key in [
+            attribute for attribute in attributes if attribute.partition(":")[0] == "xmlns"
+        ]:
             prefix, namespace = key.partition(":")[2], attributes.pop(key).strip()
             self._declared.add((prefix, namespace))
             if len(namespace) > NAMESPACE_CHARS_MAX or len(self._declared) > NAMESPACES_MAX:
@@ -248,8 +250,8 @@ class XmlDocument:
             _refuse(TOO_MANY_EVENTS, root.place, f"the document has over {events_max} events")
         self._reserved = reserved
         self._chosen = dict[tuple[str, str], str]()
-        self.events = [self._event(each) for each in self._nodes]
-        self.places = [each.place for each in self._nodes]
+        self.events = [self._event(node) for node in self._nodes]
+        self.places = [node.place for node in self._nodes]
         self.header = _header(root)
 
     def place(self, pointer: str) -> str:
@@ -272,30 +274,30 @@ class XmlDocument:
     def _event(self, node: _Node) -> Value:
         prefixes = dict[str, Value]()
         _copy_sap_master_data(node)
-        for each in node.children:
-            if each.term.endswith("Extension"):
-                self._check_extension(each)
-                each.namespace, each.prefix = VENDOR, "vendor"
+        for child in node.children:
+            if child.term.endswith("Extension"):
+                self._check_extension(child)
+                child.namespace, child.prefix = VENDOR, "vendor"
         event = self._object(node, prefixes, standard=True)
         event["type"] = None if "type" in event else node.term
         return event | {"@context": [prefixes]} if prefixes else event
 
     def _check_extension(self, node: _Node) -> None:
         """Refuses EPCIS fields inside a vendor's extension, where they would have no effect."""
-        for each in node.children:
-            is_field = each.name in self._reserved and each.name not in ("id", "type")
-            if is_field or each.name in (*_LISTS.values(), *_SAP_MASTER_DATA.values()):
-                _refuse("xml.content", each.place, "move this field out of the vendor's extension")
-            self._check_extension(each)
+        for child in node.children:
+            is_field = child.name in self._reserved and child.name not in ("id", "type")
+            if is_field or child.name in (*_LISTS.values(), *_SAP_MASTER_DATA.values()):
+                _refuse("xml.content", child.place, "move this field out of the vendor's extension")
+            self._check_extension(child)
 
     def _value(self, node: _Node, prefixes: dict[str, Value], *, standard: bool) -> Value:
         term = node.term if standard else ""
         if term in _LISTS:
-            stray = [each for each in node.children if each.term != _LISTS[term]]
+            stray = [child for child in node.children if child.term != _LISTS[term]]
             if stray or node.text:
                 place = (stray[0] if stray else node).place
                 _refuse("xml.content", place, f"{term} can contain only {_LISTS[term]} elements")
-            return [self._value(each, prefixes, standard=True) for each in node.children]
+            return [self._value(child, prefixes, standard=True) for child in node.children]
         if node.children or term in _OBJECTS:
             return self._object(node, prefixes, standard=bool(term))
         return self._scalar(node, term, prefixes) if term else node.text
@@ -365,8 +367,8 @@ def _events_in(node: _Node) -> Iterator[_Node]:
 
 
 def _sap_attributes(event: _Node, name: str) -> list[_Node]:
-    paths = (("SAPExtension", each, name) for each in ("ObjAttributes", "objAttributes"))
-    return [each for path in paths for each in event.below(*path) if each.text]
+    paths = (("SAPExtension", spelling, name) for spelling in ("ObjAttributes", "objAttributes"))
+    return [node for path in paths for node in event.below(*path) if node.text]
 
 
 def _without_sap_batches(events: list[_Node]) -> list[_Node]:
@@ -378,17 +380,19 @@ def _without_sap_batches(events: list[_Node]) -> list[_Node]:
         if not event.below("SAPExtension"):
             continue
         stated = (_sap_attributes(event, name) for name in _SAP_MASTER_DATA)
-        lot, date = (each[0].text if each else "" for each in stated)
+        lot, date = (nodes[0].text if nodes else "" for nodes in stated)
         if not lot or (event.term, event.text_of("action")) != ("ObjectEvent", "ADD"):
             continue
-        amounts = {it.text_of("quantity") for it in event.below("quantityList", "quantityElement")}
-        has_items = any(each.children or each.text for each in event.below("epcList"))
+        amounts = {
+            node.text_of("quantity") for node in event.below("quantityList", "quantityElement")
+        }
+        has_items = any(node.children or node.text for node in event.below("epcList"))
         if has_items or amounts - {"0"}:
             dates.setdefault(lot, set()).add(date)
         else:
             batches[position] = lot, date
     repeated = {at for at, (lot, date) in batches.items() if dates.get(lot) == {date}}
-    return [each for position, each in enumerate(events) if position not in repeated]
+    return [event for position, event in enumerate(events) if position not in repeated]
 
 
 def _copy_sap_master_data(event: _Node) -> None:
@@ -397,19 +401,19 @@ def _copy_sap_master_data(event: _Node) -> None:
     if not event.below("SAPExtension") or (event.term, event.text_of("action")) not in _CREATING:
         return
     for own, name in _SAP_MASTER_DATA.items():
-        for each in _sap_attributes(event, own):
+        for attribute in _sap_attributes(event, own):
             if not event.below("ilmd"):
-                event.children.append(replace(each, name="ilmd", text="", children=[]))
+                event.children.append(replace(attribute, name="ilmd", text="", children=[]))
             fields = event.below("ilmd")[0].children
             stated = {
-                it.text
-                for it in fields
-                if it.name == name and it.namespace.removesuffix(":") in ("", MASTER_DATA)
+                field.text
+                for field in fields
+                if field.name == name and field.namespace.removesuffix(":") in ("", MASTER_DATA)
             }
-            if stated - {each.text}:
-                _refuse("xml.content", each.place, f"the event has another {name} too")
+            if stated - {attribute.text}:
+                _refuse("xml.content", attribute.place, f"the event has another {name} too")
             if not stated:
-                fields.append(replace(each, namespace=MASTER_DATA, name=name))
+                fields.append(replace(attribute, namespace=MASTER_DATA, name=name))
 
 
 def _header(root: _Node) -> Value:
@@ -418,8 +422,8 @@ def _header(root: _Node) -> Value:
         {
             "id": element.text_of("id"),
             "attributes": [
-                {"id": each.text_of("id"), "attribute": each.text}
-                for each in element.below("attribute")
+                {"id": attribute.text_of("id"), "attribute": attribute.text}
+                for attribute in element.below("attribute")
             ],
         }
         for element in root.below(*path, "VocabularyElementList", "VocabularyElement")

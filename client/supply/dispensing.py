@@ -43,7 +43,7 @@ def patients_of(
     (patient tag, event ID) of each number, and `keys` are the secrets that may have been used."""
     found: dict[int, str] = {}
     # An export can pad the IDs, whereas HTTP strips the header that named the patient.
-    patients = [*patients, *(bare for it in patients if (bare := it.strip()) != it)]
+    patients = [*patients, *(bare for patient in patients if (bare := patient.strip()) != patient)]
     for key in keys:
         wanted: dict[bytes, list[int]] = {}
         for number in events.keys() - found.keys():

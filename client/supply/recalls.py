@@ -17,14 +17,14 @@ from ledger.supply.recalls import NAMED_MAX
 async def scope_of(keys: ProductKeys, goods: Iterable[Scanned]) -> tuple[str, ...]:
     """Returns the sorted ledger names of `goods`. Raises `UsageError` unless they fit one recall,
     or `NotARecipient` if a product's serial numbers are hidden from the wallet."""
-    scope = tuple(sorted({await keys.ledger_name(each) for each in goods}))
+    scope = tuple(sorted({await keys.ledger_name(identifier) for identifier in goods}))
     if not 0 < len(scope) <= NAMED_MAX:
         raise UsageError(
             "recall.scope_size",
             f"a recall names 1 to {NAMED_MAX:,} packs, lots or products, not {len(scope):,}",
             "list the goods, and divide a longer list among several recalls",
         )
-    if other := next((each for each in scope if not gtin_of(each)), None):
+    if other := next((name for name in scope if not gtin_of(name)), None):
         raise UsageError(
             "recall.no_gtin", f"{other} has no GTIN", "name the packs or lots that it contains"
         )

@@ -51,8 +51,8 @@ def open_handover(
         except Tampered:
             continue
         keys = _KEYS.decode(opened).keys
-        for index, each in enumerate(keys):
-            check_private_key(each, f"keys[{index}]")
+        for index, private_key in enumerate(keys):
+            check_private_key(private_key, f"keys[{index}]")
         return keys
     raise Tampered(
         "sealing.does_not_open",

@@ -54,7 +54,7 @@ def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
                 signing_seed=seed,
                 encryption_keys=_move_to_front(entry.encryption_key, wallet.encryption_keys),
                 pending_signing_seeds=tuple(
-                    each for each in wallet.pending_signing_seeds if each != seed
+                    pending for pending in wallet.pending_signing_seeds if pending != seed
                 ),
             )
     return wallet

@@ -108,7 +108,7 @@ class Wallet(Redacted, frozen=True):
     def with_category_key(self, key: CategoryKey) -> Wallet:
         if self.category_key(key.name) == key:
             return self
-        others = tuple(each for each in self.category_keys if each.name != key.name)
+        others = tuple(held for held in self.category_keys if held.name != key.name)
         return msgspec.structs.replace(self, category_keys=(*others, key))
 
     def without_patient(self, patient: bytes, category: bytes | None = None) -> Wallet:

@@ -78,7 +78,8 @@ def to_problem(error: Exception) -> EpcisProblem:
     if isinstance(error, InvalidDocument):
         found.kind, found.status = Kind.INVALID, Kind.INVALID.status
         found.extra["errors"] = [
-            {"code": it.code, "field": it.pointer, "detail": it.cause} for it in error.faults
+            {"code": fault.code, "field": fault.pointer, "detail": fault.cause}
+            for fault in error.faults
         ]
     if isinstance(error, Rejected) and error.code in {EVENT_EXISTS, "supply.captured_by_another"}:
         found.kind, found.status = Kind.CONFLICT, Kind.CONFLICT.status

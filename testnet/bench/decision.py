@@ -98,6 +98,6 @@ def _consents(grantee: bytes, number: int) -> dict[bytes, bytes]:
         None,
         None,
     )
-    entries = {CONSENT.key(each): CONSENT.encode(entry) for each in ids}
+    entries = {CONSENT.key(consent_id): CONSENT.encode(entry) for consent_id in ids}
     entries[ACTIVE_CONSENTS.key(_PATIENT, grantee)] = ACTIVE_CONSENTS.encode(ConsentsEntry(ids))
     return entries

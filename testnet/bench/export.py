@@ -20,8 +20,10 @@ async def exported_per_s(testnet: Testnet, member: str) -> float:
         }
     async with aiohttp.ClientSession(headers=headers, raise_for_status=True) as session:
         started, lines = time.perf_counter(), 0
-        async with session.get(f"{testnet.node(member).api}{BASE}/Group/registered/$export") as it:
-            status = it.headers["Content-Location"]
+        async with session.get(
+            f"{testnet.node(member).api}{BASE}/Group/registered/$export"
+        ) as kickoff:
+            status = kickoff.headers["Content-Location"]
         manifest = None
         while manifest is None:
             await asyncio.sleep(0.05)

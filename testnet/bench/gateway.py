@@ -140,21 +140,21 @@ def _resources(number: int, subject: str) -> list[dict[str, Any]]:
         "gender": "other",
         "birthDate": "1970-01-01",
     }
-    return [patient, *(observation(subject, each) for each in range(1, BUNDLE_RESOURCES))]
+    return [patient, *(observation(subject, index) for index in range(1, BUNDLE_RESOURCES))]
 
 
 def uniform_bundle(number: int) -> bytes:
     """Returns a FHIR transaction with a new patient and nearly identical observations."""
     url = "urn:uuid:00000000-0000-4000-8000-{:012}".format
     resources = _resources(number, url(0))
-    return _transaction({url(index): each for index, each in enumerate(resources)})
+    return _transaction({url(index): resource for index, resource in enumerate(resources)})
 
 
 def sample_bundle() -> bytes:
     """Returns a FHIR transaction with a new patient who has the demo patient's varied records."""
     resources = records_of(PEOPLE[0], datetime(2026, 1, 1, tzinfo=UTC))
     resources[0]["identifier"][0]["value"] = str(uuid4())
-    return _transaction({reference(each)["reference"]: each for each in resources})
+    return _transaction({reference(resource)["reference"]: resource for resource in resources})
 
 
 def read_bundle(path: Path) -> bytes:
@@ -184,8 +184,12 @@ def size_of(bundle: bytes) -> int:
 
 def _transaction(resources: Mapping[str, dict[str, Any]]) -> bytes:
     entries = [
-        {"fullUrl": url, "resource": it, "request": {"method": "POST", "url": it["resourceType"]}}
-        for url, it in resources.items()
+        {
+            "fullUrl": url,
+            "resource": resource,
+            "request": {"method": "POST", "url": resource["resourceType"]},
+        }
+        for url, resource in resources.items()
     ]
     return json.dumps({"resourceType": "Bundle", "type": "transaction", "entry": entries}).encode()
 

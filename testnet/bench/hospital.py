@@ -81,13 +81,13 @@ def _resources(number: int, records: list[bytes], random: Random) -> Iterator[di
     }
     subject: Value = {"reference": f"Patient/{records[0].hex()}"}
     days = [day(2000) for _ in range(_ENCOUNTERS)]
-    for each in days:
+    for date_text in days:
         yield {
             "resourceType": "Encounter",
             "status": "finished",
             "type": [coded("http://snomed.info/sct")],
             "subject": subject,
-            "period": {"start": f"{each}T08:00:00Z", "end": f"{each}T10:00:00Z"},
+            "period": {"start": f"{date_text}T08:00:00Z", "end": f"{date_text}T10:00:00Z"},
         }
     for resource_type in _FINDINGS:
         visit = random.randrange(_ENCOUNTERS)
@@ -168,7 +168,7 @@ class Hospital:
                 written_ms(number),
                 content,
             )
-            keys = (RECORD.key(each.record) for each in own)
+            keys = (RECORD.key(action.record) for action in own)
             self._state.update(dict.fromkeys(keys, RECORD.encode(entry)))
             if number % 20 == 9:
                 self._consent(pseudonym(number))

@@ -91,8 +91,8 @@ async def enroll_services(testnet: Testnet, member: str, count: int) -> list[Wal
     async with operating(testnet, member) as transport:
         for start in range(0, count, _ENROLLMENTS_MAX):
             builder = TransactionBuilder(network, administrator, os.urandom)
-            for each in wallets[start : start + _ENROLLMENTS_MAX]:
-                builder.enroll(card(each), ["TREAT"])
+            for wallet in wallets[start : start + _ENROLLMENTS_MAX]:
+                builder.enroll(card(wallet), ["TREAT"])
             await Client(transport).commit(builder)
     return wallets
 
@@ -102,8 +102,8 @@ def bodies(transactions: Sequence[BuiltTransaction]) -> list[bytes]:
     made: list[bytes] = []
     chunks: list[bytes] = []
     size = 0
-    for each in transactions:
-        raw = SUBMISSION.encode(Submission(each.raw, each.attachments))
+    for transaction in transactions:
+        raw = SUBMISSION.encode(Submission(transaction.raw, transaction.attachments))
         chunks.append(len(raw).to_bytes(_LENGTH_BYTES, "big") + raw)
         size += len(raw)
         if size >= BODY_BYTES:

@@ -132,8 +132,10 @@ async def measure(
             figures += await _varied(testnet, bundles, scale, progress)
             figures += await _joining(testnet, progress)
             progress("measuring latency under increasing load")
-            each = max(2, int(20 * scale))
-            curves["latency"] = [await under_load(testnet, author, it, each) for it in CLIENTS]
+            per_client = max(2, int(20 * scale))
+            curves["latency"] = [
+                await under_load(testnet, author, clients, per_client) for clients in CLIENTS
+            ]
             figures += await _supply(testnet, scale, items_to, progress)
             figures += await _recovery(testnet, author, scale, progress)
             figures += await _long_chain(testnet, author, scale, aim, progress)
@@ -200,7 +202,9 @@ async def _varied(
     testnet: Testnet, bundles: Sequence[bytes], scale: float, progress: Progress
 ) -> list[Figure]:
     progress("measuring bundles of varied resources")
-    copies = [with_new_uuids(it) for it in islice(cycle(bundles), 1 + max(8, int(40 * scale)))]
+    copies = [
+        with_new_uuids(bundle) for bundle in islice(cycle(bundles), 1 + max(8, int(40 * scale)))
+    ]
     with VerificationMeter() as meter:
         per_s = await resources_per_s(testnet, AUTHOR, copies)
     return [rate_figure("varied FHIR resources", per_s, meter, None)]
@@ -273,9 +277,11 @@ async def _throughput(
     small, large = await small_and_large(testnet, author, scale, progress)
     memory = max(small.resident_mb, large.resident_mb)
     progress(f"measuring throughput with {SENDERS:,} senders")
-    senders = [replace(author, wallet=it) for it in await enroll_services(testnet, AUTHOR, SENDERS)]
+    senders = [
+        replace(author, wallet=wallet) for wallet in await enroll_services(testnet, AUTHOR, SENDERS)
+    ]
     await await_agreement(testnet, 1, lambda _: None)
-    signed = [each.transaction(1) for each in islice(cycle(senders), int(10_000 * scale))]
+    signed = [sender.transaction(1) for sender in islice(cycle(senders), int(10_000 * scale))]
     many = await load(testnet, signed, 1)
     return [
         *transaction_figures(small, large, aim),

@@ -155,24 +155,24 @@ async def latency_ms(testnet: Testnet, author: Author, count: int) -> list[float
     taken: list[float] = []
     async with operating(testnet, name, WAIT_S) as transport:
         api = Client(transport)
-        for each in signed:
+        for transaction in signed:
             started = time.perf_counter()
-            await api.submit(each.raw, each.attachments)
+            await api.submit(transaction.raw, transaction.attachments)
             taken.append((time.perf_counter() - started) * 1_000)
     return sorted(taken)
 
 
 async def under_load(
-    testnet: Testnet, author: Author, clients: int, each: int
+    testnet: Testnet, author: Author, clients: int, per_client: int
 ) -> tuple[float, float]:
     """Returns the transactions per second and their median latency in ms, when `clients` callers
-    run concurrently. Every caller sends `each` transactions in sequence, signed by `author`."""
-    signed, taken = author.transactions(clients * each, 1), []
+    run concurrently. Each sends `per_client` transactions in sequence, signed by `author`."""
+    signed, taken = author.transactions(clients * per_client, 1), []
 
     async def call(api: Client, number: int) -> None:
-        for one in signed[number::clients]:
+        for transaction in signed[number::clients]:
             sent = time.perf_counter()
-            await api.submit(one.raw, one.attachments)
+            await api.submit(transaction.raw, transaction.attachments)
             taken.append((time.perf_counter() - sent) * 1_000)
 
     async with AsyncExitStack() as stack:
@@ -195,8 +195,8 @@ async def failover_s(testnet: Testnet, author: Author) -> float:
     async def keep_busy() -> None:
         async with operating(testnet, name, WAIT_S) as transport:
             api = Client(transport)
-            for each in signed:
-                await api.submit(each.raw, each.attachments, wait="accepted")
+            for transaction in signed:
+                await api.submit(transaction.raw, transaction.attachments, wait="accepted")
                 if stop.is_set():
                     return
                 await asyncio.sleep(0.01)
@@ -379,7 +379,7 @@ def disk_bytes(testnet: Testnet, name: str) -> int:
     """Returns the disk space that a node's blocks, state and attachments take."""
     directory = testnet.directory(name)
     below = (directory.data_path, directory.attachments_path)
-    return sum(_size(each) for path in below for each in path.rglob("*"))
+    return sum(_size(file) for path in below for file in path.rglob("*"))
 
 
 def _size(path: Path) -> int:

@@ -26,7 +26,7 @@ def chart(curves: Mapping[str, Sequence[Sequence[float]]], x_title: str, title: 
     """Returns an SVG chart of up to five named curves of (x, y) points. Both axes start at zero."""
     points = [point for curve in curves.values() for point in curve]
     height = 340 if len(curves) == 1 else 365
-    across, up = (_ticks(max(each)) for each in zip(*points, strict=True))
+    across, up = (_ticks(max(coordinates)) for coordinates in zip(*points, strict=True))
 
     def x(value: float) -> float:
         return round(_LEFT + (_RIGHT - _LEFT) * value / across[-1], 1)
@@ -39,9 +39,9 @@ def chart(curves: Mapping[str, Sequence[Sequence[float]]], x_title: str, title: 
         "<style>text { font: 13px sans-serif }</style>",
         f'<path d="M0 0H640V{height}H0" fill="white"/>',
         f'<text x="335" y="22">{title}</text><text x="335" y="330">{x_title}</text>',
-        *(f'<path d="M{_LEFT} {y(it)}H{_RIGHT}" stroke="#ddd"/>' for it in up),
-        *(f'<text x="{_LEFT - 25}" y="{y(it) + 4}">{it:,.10g}</text>' for it in up),
-        *(f'<text x="{x(it)}" y="{_BOTTOM + 18}">{it:,.10g}</text>' for it in across),
+        *(f'<path d="M{_LEFT} {y(tick)}H{_RIGHT}" stroke="#ddd"/>' for tick in up),
+        *(f'<text x="{_LEFT - 25}" y="{y(tick) + 4}">{tick:,.10g}</text>' for tick in up),
+        *(f'<text x="{x(tick)}" y="{_BOTTOM + 18}">{tick:,.10g}</text>' for tick in across),
     ]
     for number, (name, curve) in enumerate(curves.items()):
         color, line = _COLORS[number], " ".join(f"{x(a)},{y(b)}" for a, b in curve)

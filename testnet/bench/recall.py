@@ -29,11 +29,11 @@ _HOSPITAL, _LOT = "hospital-a", "RECALLED"
 def measure_recall(patients: int, progress: Callable[[str], None]) -> list[Figure]:
     """Finds the recipients of a lot in a list of `patients`: first by their dispensing events, and
     again after each dose has also been recorded as a FHIR Immunization."""
-    recipients = [f"MRN{each:09}" for each in range(0, patients, PATIENTS_PER_DOSE)]
+    recipients = [f"MRN{number:09}" for number in range(0, patients, PATIENTS_PER_DOSE)]
     with LocalNetwork() as network:
         testnet, file = load_testnet(network.path), network.path / "patients.txt"
         with file.open("w") as stream:
-            stream.writelines(f"MRN{each:09}\n" for each in range(patients))
+            stream.writelines(f"MRN{number:09}\n" for number in range(patients))
         progress(f"dispensing {len(recipients):,} doses")
         lot = asyncio.run(_dispense(testnet, recipients))
 
@@ -97,7 +97,7 @@ async def _record(testnet: Testnet, recipients: list[str]) -> None:
     async with operating(testnet, _HOSPITAL, WAIT_S) as transport:
         for start in range(0, len(recipients), 8):
             bundles = map(_vaccination, recipients[start : start + 8])
-            await asyncio.gather(*(Client(transport).write_fhir(each, {}) for each in bundles))
+            await asyncio.gather(*(Client(transport).write_fhir(bundle, {}) for bundle in bundles))
 
 
 def _vaccination(number: str) -> bytes:

@@ -61,7 +61,7 @@ async def _cpu_ms(
                     found = await transport.call(request)
                     assert found.body.count(b'"mode":"match"') == matches, "a match is missing"
                 spent_s[place] += cpu_time_s(node.pid) - before_s
-        return [1_000 * each / (ROUNDS * searches) for each in spent_s]
+        return [1_000 * seconds / (ROUNDS * searches) for seconds in spent_s]
     finally:
         stop_all(testnet)
         node.kill()  # `stop_all` misses a node that is still starting.

@@ -42,7 +42,7 @@ def measure_state_tree(entries: int, blocks: int = 64) -> dict[str, Any]:
                     _commit(pairs, tree, height)
                 before = _log_end(pairs)
                 with VerificationMeter() as meter:
-                    taken_ms = [_commit(pairs, tree, blocks + each) for each in range(blocks)]
+                    taken_ms = [_commit(pairs, tree, blocks + block) for block in range(blocks)]
                 written = _log_end(pairs) - before
     changes = blocks * BLOCK_CHANGES
     change_v = meter.in_verifications(sum(taken_ms) / changes)
@@ -51,7 +51,7 @@ def measure_state_tree(entries: int, blocks: int = 64) -> dict[str, Any]:
         Figure("written to the tree's files", written / changes, "B/change"),
         Figure(f"longest block of {BLOCK_CHANGES:,} changes", max(taken_ms), "ms"),
     ]
-    return {"entries": entries, "figures": [each.document() for each in figures]}
+    return {"entries": entries, "figures": [figure.document() for figure in figures]}
 
 
 def _model(folder: Path, entries: int) -> SavedTree:

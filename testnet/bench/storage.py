@@ -31,7 +31,9 @@ async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float, floa
         restarted = await asyncio.to_thread(restart, testnet, other)
         await await_ready(testnet, {other: restarted}, lambda _: None)
         before = [disk_bytes(testnet, name) for name in names]
-        await resources_per_s(testnet, author, [uniform_bundle(it) for it in range(bundles)])
+        await resources_per_s(
+            testnet, author, [uniform_bundle(number) for number in range(bundles)]
+        )
         await await_agreement(testnet, 1, lambda _: None, WAIT_S)
         records = bundles * BUNDLE_RESOURCES
         return (
@@ -50,8 +52,8 @@ async def _bytes_per_search(testnet: Testnet, member: str) -> float:
     (reader,) = await enroll_services(testnet, member, 1)
     before = disk_bytes(testnet, member)
     async with operating(testnet, member, WAIT_S, reader) as transport:
-        for each in patients:
-            query = {"patient": each["resource"]["id"], "_count": "20"}
+        for patient in patients:
+            query = {"patient": patient["resource"]["id"], "_count": "20"}
             await transport.call(Request("GET", f"{BASE}/Observation", query))
     return (disk_bytes(testnet, member) - before) / len(patients)
 
@@ -61,7 +63,7 @@ async def keep_own(testnet: Testnet, name: str) -> None:
     fetches other members' patient records only when they are read."""
     genesis = load_genesis(testnet.genesis)
     network = Network(genesis.chain_id, genesis.hash)
-    others = [each.id for each in genesis.members if each.id != name]
+    others = [member.id for member in genesis.members if member.id != name]
     proposal = None
     async with operating(testnet, name, WAIT_S) as transport:
         for voter in others[: 2 * len(others) // 3 + 1]:

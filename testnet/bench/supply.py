@@ -67,7 +67,8 @@ class Goods:
         """Creates a key for each member's EPCIS events, and registers the manufacturer's
         product."""
         authors = {
-            each: await open_author(testnet, each) for each in (MANUFACTURER, *dict.fromkeys(ROUTE))
+            member: await open_author(testnet, member)
+            for member in (MANUFACTURER, *dict.fromkeys(ROUTE))
         }
         product = names.gtin(PRODUCT_NUMBER)
         goods = Goods(testnet, authors, product, administrator_of(testnet, MANUFACTURER))
@@ -96,7 +97,7 @@ class Goods:
         raw = msgspec.json.encode(events.document([event], _now_ms()))
         (read,) = parse_document(raw).events
         event_id, document = standalone(read)
-        parties = {names.gln(each): each for each in self.authors}
+        parties = {names.gln(member): member for member in self.authors}
 
         def facts(named: EventKey, content: EventContent) -> SupplyCapture:
             return capture_of(read, named, content, parties, binding=True, tag=tag)

@@ -58,7 +58,10 @@ async def capture_truckload(path: Path, cases: int) -> Capture:
                 await until_view_is_current(testnet, node.name)
             peak_mb = max(peak_with_children_mb(pid) for pid in node_pids(testnet))
             filed = parse_document(await Client(transport).shipment_file(_SHIPPING)).events
-        if sum(it.gtin == product for each in filed for it in each.children) != cases * CASE_PACKS:
+        if (
+            sum(child.gtin == product for event in filed for child in event.children)
+            != cases * CASE_PACKS
+        ):
             raise RequestRejected("the benchmark's shipment file is incomplete")
         receiving = events.receiving(_RECEIVER, [], now_ms()) | {"epcList": shipping["epcList"]}
         async with operating(testnet, _RECEIVER, WAIT_S) as transport:

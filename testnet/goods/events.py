@@ -31,7 +31,7 @@ def commissioning(
     return {
         **_event("ObjectEvent", member, "commissioning", "active", at_ms),
         "action": "ADD",
-        "epcList": [link(each) for each in packs],
+        "epcList": [link(pack) for pack in packs],
         "ilmd": {"cbvmda:lotNumber": lot_number, "cbvmda:itemExpirationDate": expiry},
     }
 
@@ -55,7 +55,7 @@ def packing(member: str, parent: str, children: Sequence[str], at_ms: int) -> Ev
         **_event("AggregationEvent", member, "packing", "in_progress", at_ms),
         "action": "ADD",
         "parentID": link(parent),
-        "childEPCs": [link(each) for each in children],
+        "childEPCs": [link(child) for child in children],
     }
 
 
@@ -73,7 +73,7 @@ def shipping(member: str, items: Sequence[str], receiver: str, at_ms: int) -> Ev
     return {
         **_event("ObjectEvent", member, "shipping", "in_transit", at_ms),
         "action": "OBSERVE",
-        "epcList": [link(each) for each in items],
+        "epcList": [link(name) for name in items],
         "sourceList": [{"type": "possessing_party", "source": party(member)}],
         "destinationList": [{"type": "possessing_party", "destination": party(receiver)}],
     }
@@ -93,7 +93,7 @@ def receiving(member: str, items: Sequence[str], at_ms: int) -> Event:
     return {
         **_event("ObjectEvent", member, "receiving", "in_progress", at_ms),
         "action": "OBSERVE",
-        "epcList": [link(each) for each in items],
+        "epcList": [link(name) for name in items],
     }
 
 
@@ -101,7 +101,7 @@ def dispensing(member: str, packs: Sequence[str], at_ms: int) -> Event:
     return {
         **_event("ObjectEvent", member, "dispensing", "dispensed", at_ms),
         "action": "OBSERVE",
-        "epcList": [link(each) for each in packs],
+        "epcList": [link(pack) for pack in packs],
     }
 
 

@@ -16,7 +16,7 @@ PARTIES: Final = (
     "regulator",
 )
 """The members of a test network. A member's position determines its company prefix."""
-PREFIXES: Final = {each: (f"952114{number}",) for number, each in enumerate(PARTIES, 1)}
+PREFIXES: Final = {party: (f"952114{number}",) for number, party in enumerate(PARTIES, 1)}
 """The GS1 company prefixes of each member of a test network."""
 
 

@@ -22,20 +22,20 @@ def truckload(product: str, cases: int, case_packs: int, receiver: str, at_ms: i
     """Returns events that commission and pack each case, load pallets, and finally ship them."""
     made = []
     for case in range(cases):
-        packs = [names.pack(product, f"{case:08}{each:06}") for each in range(case_packs)]
+        packs = [names.pack(product, f"{case:08}{number:06}") for number in range(case_packs)]
         made.append(events.commissioning(_MAKER, packs, "TRUCK", "2031-12-31", at_ms))
         made.append(events.packing(_MAKER, container(product, case), packs, at_ms))
     pallets = []
     for first in range(0, cases, PALLET_CASES):
         pallets.append(container(product, cases + first))
-        loaded = [container(product, each) for each in range(cases)[first : first + PALLET_CASES]]
+        loaded = [container(product, case) for case in range(cases)[first : first + PALLET_CASES]]
         made.append(events.packing(_MAKER, pallets[-1], loaded, at_ms))
     return [*made, events.shipping(_MAKER, pallets, receiver, at_ms)]
 
 
 def as_xml(listed: Sequence[Event]) -> bytes:
     """Returns an EPCIS XML document with the events of a `truckload`."""
-    body = "".join(_element(each["type"], each) for each in listed)
+    body = "".join(_element(event["type"], event) for event in listed)
     return (
         '<epcis:EPCISDocument xmlns:epcis="urn:epcglobal:epcis:xsd:2" '
         f'xmlns:cbvmda="urn:epcglobal:cbv:mda"><EPCISBody><EventList>{body}</EventList>'
@@ -47,10 +47,10 @@ def _element(name: str, value: Any) -> str:
     if name in {"source", "destination"}:
         return f'<{name} type="{value["type"]}">{escape(value[name])}</{name}>\n'
     if isinstance(value, dict):
-        inside = "".join(_element(key, each) for key, each in value.items() if key != "type")
+        inside = "".join(_element(key, field) for key, field in value.items() if key != "type")
     elif isinstance(value, list):
         entry = "epc" if name == "childEPCs" else name.removesuffix("List")
-        inside = "".join(_element(entry, each) for each in value)
+        inside = "".join(_element(entry, child) for child in value)
     else:
         inside = escape(value)
     return f"<{name}>{inside}</{name}>\n"

@@ -44,7 +44,8 @@ class OneOf:
 
     def met(self, facets: Facets) -> bool:
         return any(
-            not self.values.isdisjoint(facets.texts.get(each, frozenset())) for each in self.facets
+            not self.values.isdisjoint(facets.texts.get(facet, frozenset()))
+            for facet in self.facets
         )
 
     @property
@@ -71,9 +72,9 @@ class Matching:
     patterns: tuple[Pattern, ...]
 
     def met(self, facets: Facets) -> bool:
-        found = [name for each in self.facets for name in facets.texts.get(each, ())]
+        found = [name for facet in self.facets for name in facets.texts.get(facet, ())]
         return any(
-            name in self.values or any(each.expression.match(name) for each in self.patterns)
+            name in self.values or any(pattern.expression.match(name) for pattern in self.patterns)
             for name in found
         )
 
@@ -99,9 +100,9 @@ class Within:
 
     def met(self, facets: Facets) -> bool:
         return any(
-            place == each or place.startswith(f"{each}/254/")
+            place == wanted or place.startswith(f"{wanted}/254/")
             for place in facets.texts.get(self.facet, ())
-            for each in self.values
+            for wanted in self.values
         )
 
     @property
@@ -109,7 +110,7 @@ class Within:
         """The (field, value) pairs that find events at these locations, or within them, in the
         index."""
         facets = (self.facet, PRODUCT + self.facet)
-        return frozenset((facet, each) for facet in facets for each in self.values)
+        return frozenset((facet, wanted) for facet in facets for wanted in self.values)
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,14 +161,14 @@ class EitherOf:
     among: tuple[Criterion, ...]
 
     def met(self, facets: Facets) -> bool:
-        return any(each.met(facets) for each in self.among)
+        return any(criterion.met(facets) for criterion in self.among)
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        wanted = [each.terms for each in self.among]
+        wanted = [criterion.terms for criterion in self.among]
         found: frozenset[Term] = frozenset()
-        for each in wanted:
-            if each is None:
+        for alternative in wanted:
+            if alternative is None:
                 return None
-            found |= each
+            found |= alternative
         return found

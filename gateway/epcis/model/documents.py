@@ -81,7 +81,7 @@ def query_document(
     """Returns an EPCISQueryDocument with the events `shown` and the creation time `at_ms`. `query`
     is the query's name, and `subscription` is the ID of the subscription being served, if any."""
     contexts = _Contexts()
-    events: list[Value] = [contexts.add_event(each, epc_format) for each in shown]
+    events: list[Value] = [contexts.add_event(event, epc_format) for event in shown]
     results: Document = {"queryName": query}
     if subscription is not None:
         results["subscriptionID"] = subscription
@@ -93,11 +93,11 @@ def query_document(
         "creationDate": instant(at_ms),
         "epcisBody": {"queryResults": results},
     }
-    differing: list[Value] = [each.id for each in shown if each.differs]
+    differing: list[Value] = [event.id for event in shown if event.differs]
     vouched: list[Value] = [
-        {"eventID": each.id, f"{MEDLOCK_PREFIX}:member": each.vouched_by}
-        for each in shown
-        if each.vouched_by is not None
+        {"eventID": event.id, f"{MEDLOCK_PREFIX}:member": event.vouched_by}
+        for event in shown
+        if event.vouched_by is not None
     ]
     for name, listed in ((DIFFERS, differing), (VOUCHED_FOR, vouched)):
         if listed:
@@ -137,14 +137,14 @@ class _Contexts:
         own = shown.event.get("@context")
         parts: list[Value] = own if isinstance(own, list) else [] if own is None else [own]
         terms = {
-            name: value for each in parts if isinstance(each, dict) for name, value in each.items()
+            name: value for part in parts if isinstance(part, dict) for name, value in part.items()
         }
         if any(self._terms.get(name, value) != value for name, value in terms.items()):
             event["@context"] = parts
         else:
             self._terms |= terms
             self._addresses |= dict.fromkeys(
-                each for each in parts if isinstance(each, str) and not _is_standard(each)
+                part for part in parts if isinstance(part, str) and not _is_standard(part)
             )
         return translated(event, epc_format)
 
@@ -203,7 +203,9 @@ def _convert_keys(event: Document, convert: Callable[[str], str]) -> Document:
     for name in _LISTS:
         value = event.get(name)
         if isinstance(value, list):
-            changed[name] = [convert(each) if isinstance(each, str) else each for each in value]
+            changed[name] = [
+                convert(element) if isinstance(element, str) else element for element in value
+            ]
     for name in _PLACES:
         changed |= _within(event, name, "id", convert)
     for name in _QUANTITIES:
@@ -233,7 +235,9 @@ def _each_within(
         return {}
     return {
         name: [
-            {**each, **_changed(each, member, convert)} if isinstance(each, dict) else each
-            for each in value
+            {**element, **_changed(element, member, convert)}
+            if isinstance(element, dict)
+            else element
+            for element in value
         ]
     }

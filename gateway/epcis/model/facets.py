@@ -100,7 +100,7 @@ class Facets:
             for value in values:
                 yield facet, value
         for facet, numbers in self.numbers.items():
-            yield from ((facet, number_text(each)) for each in numbers)
+            yield from ((facet, number_text(number)) for number in numbers)
         for facet in {*self.numbers, *self.times, *self.present}:
             yield facet, ""
 
@@ -141,8 +141,8 @@ def epcs_of(event: Event) -> Iterator[tuple[str, str]]:
     written = [parent] if isinstance(parent, str) else []
     for member in _IDENTIFIERS:
         written += _texts(event.get(member))
-    for each in dict.fromkeys(written):
-        yield names.canonical_identifier(each), each
+    for identifier in dict.fromkeys(written):
+        yield names.canonical_identifier(identifier), identifier
 
 
 def time_ms(text: str) -> int | None:
@@ -200,8 +200,8 @@ class _Walk:
                 self._quantity(facet, element)
 
     def _identifiers(self, facet: str, written: Iterable[str]) -> None:
-        for each in written:
-            name = names.canonical_identifier(each)
+        for identifier in written:
+            name = names.canonical_identifier(identifier)
             self._found.texts[facet].add(name)
             self._found.texts[PRODUCT + facet].add(class_of(name))
             self._found.present.add(facet)
@@ -225,8 +225,8 @@ class _Walk:
         persistent = event.get("persistentDisposition")
         if isinstance(persistent, dict):
             for member in ("set", "unset"):
-                for each in _texts(persistent.get(member)):
-                    self._word(f"persistentDisposition_{member}", each)
+                for disposition in _texts(persistent.get(member)):
+                    self._word(f"persistentDisposition_{member}", disposition)
         self._place("readPoint", event.get("readPoint"))
         self._place("bizLocation", event.get("bizLocation"))
         for stem in ("bizTransaction", "source", "destination"):
@@ -253,8 +253,8 @@ class _Walk:
         self._found.present.add("errorDeclaration")
         self._time("errorDeclaration_Time", declaration.get("declarationTime"))
         self._word("errorReason", declaration.get("reason"))
-        for each in _texts(declaration.get("correctiveEventIDs")):
-            self._identifier("correctiveEventID", each)
+        for event_id in _texts(declaration.get("correctiveEventIDs")):
+            self._identifier("correctiveEventID", event_id)
         self._fields("ERROR_DECLARATION", declaration)
 
     def _sensors(self, elements: Value) -> None:
@@ -322,13 +322,13 @@ class _Walk:
 
     def _field(self, scope: Scope, name: str, value: Value, depth: int) -> None:
         forms = {names.field(name, self._prefixes), names.field(name, {})}
-        for facet in [extension(scope, depth > 0, each) for each in forms]:
+        for facet in [extension(scope, depth > 0, form) for form in forms]:
             self._found.present.add(facet)
             for leaf in _leaves(value):
                 self._leaf(facet, leaf)
         if depth < DEPTH_MAX:
-            for each in _inner(value):
-                for below, inner in each.items():
+            for nested in _inner(value):
+                for below, inner in nested.items():
                     if not below.startswith("@"):
                         self._field(scope, below, inner, depth + 1)
 
@@ -355,19 +355,27 @@ def _id_of(place: Value) -> str | None:
 
 
 def _texts(value: Value) -> list[str]:
-    return [each for each in value if isinstance(each, str)] if isinstance(value, list) else []
+    return (
+        [element for element in value if isinstance(element, str)]
+        if isinstance(value, list)
+        else []
+    )
 
 
 def _objects(value: Value) -> list[dict[str, Value]]:
-    return [each for each in value if isinstance(each, dict)] if isinstance(value, list) else []
+    return (
+        [element for element in value if isinstance(element, dict)]
+        if isinstance(value, list)
+        else []
+    )
 
 
 def _leaves(value: Value) -> Iterator[Value]:
-    for each in value if isinstance(value, list) else [value]:
-        if isinstance(each, dict):
-            yield each.get("@value", each.get("@id"))
+    for element in value if isinstance(value, list) else [value]:
+        if isinstance(element, dict):
+            yield element.get("@value", element.get("@id"))
         else:
-            yield each
+            yield element
 
 
 def _inner(value: Value) -> list[dict[str, Value]]:

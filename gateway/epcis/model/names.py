@@ -76,8 +76,8 @@ def expanded(text: str, prefixes: Prefixes) -> str:
 def shortened(text: str, prefixes: Prefixes) -> tuple[str, str | None]:
     """Shortens the URI `text` to `prefix:name` using one of `prefixes`. Returns the short form and
     its prefix, or (`text`, None) if no prefix fits."""
-    fitting = [each for each in prefixes if text.startswith(prefixes[each])]
-    prefix = max(fitting, key=lambda each: len(prefixes[each]), default=None)
+    fitting = [prefix for prefix in prefixes if text.startswith(prefixes[prefix])]
+    prefix = max(fitting, key=lambda prefix: len(prefixes[prefix]), default=None)
     if prefix is None:
         return text, None
     short = f"{prefix}:{text.removeprefix(prefixes[prefix])}"
@@ -97,10 +97,10 @@ def field(name: str, prefixes: Prefixes) -> str:
 def prefixes_of(context: object) -> dict[str, str]:
     """Maps the standard JSON-LD prefixes, and those that `context` declares, to their IRIs."""
     declared: dict[str, str] = dict(STANDARD_PREFIXES)
-    for each in context if isinstance(context, list) else [context]:
-        if not isinstance(each, dict):
+    for part in context if isinstance(context, list) else [context]:
+        if not isinstance(part, dict):
             continue
-        for name, definition in each.items():
+        for name, definition in part.items():
             iri = definition.get("@id") if isinstance(definition, dict) else definition
             if not isinstance(iri, str) or name.startswith("@"):
                 continue

@@ -111,7 +111,7 @@ _ANY_URI: Final = (
 )
 """Query fields whose values can be arbitrary URIs, so they are not validated as identifiers."""
 _SINGLE_ITEMS: Final = (Kind.SGTIN, Kind.SSCC, Kind.GIAI, Kind.GSRN, Kind.GSRNP)
-_ITEM_PATTERNS: Final = tuple(f"urn:epc:idpat:{each}:" for each in ("sscc", "giai", "sgln"))
+_ITEM_PATTERNS: Final = tuple(f"urn:epc:idpat:{scheme}:" for scheme in ("sscc", "giai", "sgln"))
 """The starts of the EPC patterns that name individual items, not lots or products."""
 _WITHIN: Final = {"WD_readPoint": "readPoint", "WD_bizLocation": "bizLocation"}
 _TEXTS: Final = {
@@ -130,7 +130,7 @@ _TIMES: Final[Mapping[str, str]] = MappingProxyType(
         for facet in ("errorDeclaration_Time", "time", "startTime", "endTime")
     }
     # The standard's OpenAPI document omits the underscore that its query schema has.
-    | {f"{each}_errorDeclarationTime": "errorDeclaration_Time" for each in ("GE", "LT")}
+    | {f"{operator}_errorDeclarationTime": "errorDeclaration_Time" for operator in ("GE", "LT")}
 )
 _CONTROLS: Final = (
     "orderBy",
@@ -149,7 +149,7 @@ _FIELD: Final = (
     r"(?:(ILMD|ERROR_DECLARATION|SENSORELEMENT|SENSORMETADATA|SENSORREPORT|readPoint|bizLocation)_)?"
     r"(\S+[:#/]\S+)\Z"
 )
-_EVENT_TYPES: Final = frozenset(each.value for each in EventType)
+_EVENT_TYPES: Final = frozenset(event_type.value for event_type in EventType)
 
 
 class Times(NamedTuple):
@@ -286,14 +286,14 @@ def _texts(value: Value, field: str) -> list[str]:
     """Converts the value of a JSON query parameter to the strings that a URL would have. `field` is
     the parameter's path in the request, for error messages."""
     found = []
-    for each in value if isinstance(value, list) else [value]:
-        match each:
+    for given in value if isinstance(value, list) else [value]:
+        match given:
             case str():
-                found.append(each)
+                found.append(given)
             case Number():
-                found.append(each.text)
+                found.append(given.text)
             case bool():
-                found.append("true" if each else "false")
+                found.append("true" if given else "false")
             case None:
                 found.append("")
             case _:
@@ -320,7 +320,7 @@ class _QueryParser:
                 f"the query has more than {VALUES_MAX} values",
                 field=field,
             )
-        if any(len(each) > VALUE_CHARACTERS_MAX for each in values):
+        if any(len(text) > VALUE_CHARACTERS_MAX for text in values):
             raise _wrong_value(f"at most {VALUE_CHARACTERS_MAX} characters", field)
         if name in _CONTROLS:
             self._controls[name] = (_single(values, field), field)
@@ -406,7 +406,7 @@ class _QueryParser:
             return OneOf((f"{found[1]}_{kind}",), self._identifiers(values, field))
         if found := re.match(_AMOUNT, name):
             facet = f"{found[2]}_{found[3]}" if found[3] else found[2]
-            bounds = tuple(_number(each, field) for each in values)
+            bounds = tuple(_number(text, field) for text in values)
             return Compared(facet, cast("Comparison", found[1]), bounds, timed=False)
         if found := re.match(_FIELD, name):
             return self._field(found, values, field)
@@ -421,7 +421,7 @@ class _QueryParser:
         if found[1] == "EXISTS":
             return Exists(facet)
         if found[1] == "EQ":
-            numbers = tuple(each for each in map(number, values) if each is not None)
+            numbers = tuple(parsed for parsed in map(number, values) if parsed is not None)
             literal = OneOf((facet,), frozenset(values))
             if not numbers:
                 return literal
@@ -435,11 +435,11 @@ class _QueryParser:
     def _word(self, name: str, values: list[str], field: str) -> Criterion:
         facet = _WORDS[name]
         listed = VOCABULARIES.get(facet)
-        wanted = frozenset(self._listed(listed, each, field) for each in values)
+        wanted = frozenset(self._listed(listed, text, field) for text in values)
         if facet == "action" and not wanted <= {"ADD", "OBSERVE", "DELETE"}:
             raise _wrong_value("ADD, OBSERVE or DELETE", field)
         if facet == "eventType" and any(
-            each not in _EVENT_TYPES and ":" not in each for each in wanted
+            event_type not in _EVENT_TYPES and ":" not in event_type for event_type in wanted
         ):
             raise _wrong_value("a standard event type or the URI of a custom one", field)
         return OneOf((facet,), wanted)
@@ -458,13 +458,13 @@ class _QueryParser:
     def _match(self, facets: tuple[str, ...], values: list[str], field: str) -> Criterion:
         exact, patterns = set(), []
         of_classes = facets[0] in ANY_EPC_CLASS
-        for each in values:
-            pattern = pattern_of(each, field)
-            if of_classes and each.startswith(_ITEM_PATTERNS):
+        for text in values:
+            pattern = pattern_of(text, field)
+            if of_classes and text.startswith(_ITEM_PATTERNS):
                 raise _wrong_value(_A_CLASS, field)
             if pattern is None or (pattern.product is not None and of_classes):
                 # In a class query, a wildcard serial number names the class itself.
-                exact.add(self._item_or_class(each, field, of_classes=of_classes))
+                exact.add(self._item_or_class(text, field, of_classes=of_classes))
             else:
                 patterns.append(pattern)
         if not patterns:
@@ -483,13 +483,13 @@ class _QueryParser:
         self, values: Sequence[str], field: str, *, any_uri: bool = False
     ) -> frozenset[str]:
         found = set()
-        for each in values:
-            expanded = names.expanded(each, self._context.prefixes)
+        for text in values:
+            expanded = names.expanded(text, self._context.prefixes)
             is_other = any_uri and is_uri(expanded)
             found.add(
                 names.canonical_identifier(expanded)
                 if is_other
-                else self._identifier(each, field).text
+                else self._identifier(text, field).text
             )
         return frozenset(found)
 
@@ -512,11 +512,11 @@ def pattern_of(text: str, field: str) -> Pattern | None:
     scheme, _, body = text.removeprefix("urn:epc:idpat:").partition(":")
     if not text.startswith("urn:epc:idpat:"):
         return None
-    open_from = next((at for at, each in enumerate(body.split(".")) if each == "*"), None)
+    open_from = next((at for at, part in enumerate(body.split(".")) if part == "*"), None)
     if open_from is None:
         return None
     parts = body.split(".")
-    if any(each != "*" for each in parts[open_from:]) or scheme not in _PATTERNS:
+    if any(part != "*" for part in parts[open_from:]) or scheme not in _PATTERNS:
         raise _wrong_value("a pattern with wildcards only at the end", field)
     company, ai = _PATTERNS[scheme]
     if open_from == len(parts) - 1 and open_from >= 2:
@@ -556,9 +556,9 @@ def _of_product(text: str, field: str) -> Pattern:
 
 def _plain(name: str, values: Iterable[str], field: str) -> frozenset[str]:
     if name == "EQ_hexBinaryValue":
-        if not all(re.fullmatch("[0-9A-Fa-f]*", each) for each in values):
+        if not all(re.fullmatch("[0-9A-Fa-f]*", text) for text in values):
             raise _wrong_value("hexadecimal digits", field)
-        return frozenset(each.upper() for each in values)
+        return frozenset(text.upper() for text in values)
     found = frozenset(values)
     if name == "EQ_booleanValue" and not found <= {"true", "false"}:
         raise _wrong_value("true or false", field)

@@ -101,7 +101,7 @@ class ShipmentFile:
         _add(parent, "sbdh:HeaderVersion", "1.0")
         shipping = self.shipping
         for role, named in (("Sender", shipping.sources), ("Receiver", shipping.destinations)):
-            for party in sorted(named, key=lambda each: each.type != "owning_party")[:1]:
+            for party in sorted(named, key=lambda party: party.type != "owning_party")[:1]:
                 _add(parent, f"sbdh:{role}/sbdh:Identifier", self._uri(party.id), Authority="GS1")
         identification = _add(parent, "sbdh:DocumentIdentification")
         for name, text in (
@@ -116,18 +116,22 @@ class ShipmentFile:
     def _master_data(self, parent: ET.Element) -> None:
         products = {
             name: {
-                "additionalTradeItemIdentification": each.code,
+                "additionalTradeItemIdentification": product.code,
                 "additionalTradeItemIdentificationTypeCode": (
-                    "US_FDA_NDC" if _NDC.match(each.code) else ""
+                    "US_FDA_NDC" if _NDC.match(product.code) else ""
                 ),
-                "regulatedProductName": each.name,
+                "regulatedProductName": product.name,
             }
-            for name, each in self.products.items()
+            for name, product in self.products.items()
         }
-        named = dict.fromkeys(it.id for it in (*self.shipping.sources, *self.shipping.destinations))
-        for gln in sorted({each.gln for each in named if each.gln} - self.addresses.keys()):
+        named = dict.fromkeys(
+            party.id for party in (*self.shipping.sources, *self.shipping.destinations)
+        )
+        for gln in sorted({place.gln for place in named if place.gln} - self.addresses.keys()):
             parent.append(ET.Comment(f"No name and address for GLN {gln} in gateway.parties_file"))
-        parties = {each: self.addresses[each.gln] for each in named if each.gln in self.addresses}
+        parties = {
+            place: self.addresses[place.gln] for place in named if place.gln in self.addresses
+        }
         for kind, described in (("EPCClass", products), ("Location", parties)):
             if not described:
                 continue
@@ -178,12 +182,12 @@ class ShipmentFile:
         if not event.quantities:
             return
         listed = _add(parent, "childQuantityList" if event.parent else "quantityList")
-        for each in event.quantities:
+        for quantity in event.quantities:
             element = _add(listed, "quantityElement")
-            _add(element, "epcClass", self._uri(each.epc_class))
-            _add(element, "quantity", f"{each.quantity:f}")
-            if each.uom:
-                _add(element, "uom", each.uom)
+            _add(element, "epcClass", self._uri(quantity.epc_class))
+            _add(element, "quantity", f"{quantity.quantity:f}")
+            if quantity.uom:
+                _add(element, "uom", quantity.uom)
 
     def _typed(
         self, parent: ET.Element, name: str, entries: Sequence[Typed], types: Vocabulary
@@ -191,11 +195,11 @@ class ShipmentFile:
         if not entries:
             return
         listed = _add(parent, f"{name}List")
-        for each in entries:
-            element = _add(listed, name, self._uri(each.id))
-            if each.type:
+        for entry in entries:
+            element = _add(listed, name, self._uri(entry.id))
+            if entry.type:
                 element.set(
-                    "type", types.urn + each.type if each.type in types.words else each.type
+                    "type", types.urn + entry.type if entry.type in types.words else entry.type
                 )
 
     def _uri(self, identifier: Identifier) -> str:

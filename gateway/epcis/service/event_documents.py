@@ -71,23 +71,23 @@ class EventDocuments:
         """Returns the sequence numbers of the `committed` events that this node has. Blocking."""
         with self._chain.snapshot() as state:
             found = []
-            for each in committed:
-                sender = principal(state, each.sender)
+            for capture in committed:
+                sender = principal(state, capture.sender)
                 assert sender is not None, "a committed transaction's sender is unknown"
                 member = sender.organization
-                number = event_number(state, each.key, member, binding=each.binding)
+                number = event_number(state, capture.key, member, binding=capture.binding)
                 # The ledger stores an event that lacks a right as a recording.
-                found.append(number or event_number(state, each.key, member, binding=False))
+                found.append(number or event_number(state, capture.key, member, binding=False))
         return [number for number in found if number is not None]
 
     def recordings(self, events: Iterable[Opened]) -> dict[int, int]:
         """Maps the number of each binding event to that of its earlier recording. Blocking."""
         found = {}
         with self._chain.snapshot() as state:
-            for each in events:
-                first = recording_number(state, each.entry)
-                if first is not None and first < each.number:
-                    found[each.number] = first
+            for event in events:
+                first = recording_number(state, event.entry)
+                if first is not None and first < event.number:
+                    found[event.number] = first
         return found
 
     async def open(
@@ -113,9 +113,9 @@ class EventDocuments:
                 if entry is None or (name := document_name(entry)) not in keys:
                     yield Missing(number)
                 elif (key := keys[name]) is not None and (
-                    one := _open(contents, number, entry, key)
+                    event := _open(contents, number, entry, key)
                 ):
-                    yield one
+                    yield event
 
         with contents.reading():
             return await self._chain.in_thread(lambda: use(opened()))
@@ -127,7 +127,7 @@ class EventDocuments:
         yet), and, for each key that encrypts these events, whether this node has downloaded it."""
         with self._chain.snapshot() as state:
             entries = {number: EVENT.get(state, number) for number in numbers}
-        names = {document_name(each) for each in entries.values() if each is not None}
+        names = {document_name(entry) for entry in entries.values() if entry is not None}
         return entries, {name: self._keyring.is_fetched(name) for name in names}
 
 

@@ -119,7 +119,7 @@ class EventIndex:
             for facet, name, written in list_members(event)
             if len(raw := written.encode(errors="replace")) <= WORD_BYTES_MAX
         )
-        pairs = sorted(facets_of(event).pairs(), key=lambda each: each[0] != "eventID")
+        pairs = sorted(facets_of(event).pairs(), key=lambda pair: pair[0] != "eventID")
         keys = frozenset(self._keys([*pairs[:TERMS_MAX], *_cut_marks(pairs[TERMS_MAX:])]))
         return Listing(number, event_ms, recorded_ms, differs, keys, words)
 
@@ -129,22 +129,22 @@ class EventIndex:
         """Stores the index rows `listings`, and marks the event numbers in `seen` as examined.
         `awaited` has the numbers of the events to retry, because they cannot be decrypted yet."""
         with self._database.writing() as rows:
-            new = len(self.absent([each.number for each in listings]))
+            new = len(self.absent([listing.number for listing in listings]))
             rows.many(
                 "INSERT INTO event VALUES (?, ?, ?, ?) "
                 "ON CONFLICT (number) DO UPDATE SET differs = excluded.differs",
-                ((*each[:3], int(each.differs)) for each in listings),
+                ((*listing[:3], int(listing.differs)) for listing in listings),
             )
             rows.many(
                 "INSERT INTO event_term VALUES (?, ?) ON CONFLICT DO NOTHING",
-                sorted((key, each.number) for each in listings for key in each.keys),
+                sorted((key, listing.number) for listing in listings for key in listing.keys),
             )
             rows.many(
                 "INSERT INTO event_word VALUES (?, ?, ?) ON CONFLICT DO NOTHING",
-                dict.fromkeys(word for each in listings for word in each.words),
+                dict.fromkeys(word for listing in listings for word in listing.words),
             )
             rows.many("INSERT INTO event_awaited VALUES (?) ON CONFLICT DO NOTHING", zip(awaited))
-            if done := [each for each in seen if each not in awaited]:
+            if done := [number for number in seen if number not in awaited]:
                 rows.run(f"DELETE FROM event_awaited WHERE number IN ({_list(done)})")
             if new:
                 rows.run("UPDATE event_cursor SET indexed = indexed + ?", (new,))
@@ -171,7 +171,7 @@ class EventIndex:
             return []
         with self._database.reading() as rows:
             known = set(rows.all(f"SELECT number FROM event WHERE number IN ({_list(numbers)})"))
-        return [each for each in numbers if (each,) not in known]
+        return [number for number in numbers if (number,) not in known]
 
     def bound(self) -> int:
         """Returns the highest sequence number of an indexed event, or 0 if there is none. A query's
@@ -208,7 +208,7 @@ class EventIndex:
     def partly_indexed(self, facets: Sequence[str], count_max: int) -> list[int]:
         """Returns the numbers of the first `count_max` events that may have more values in the
         fields `facets` than the index has."""
-        keys = _list(self._keys(_cut_marks((each, "") for each in facets)))
+        keys = _list(self._keys(_cut_marks((facet, "") for facet in facets)))
         sql = f"SELECT DISTINCT number FROM event_term WHERE key IN ({keys}) ORDER BY 1 LIMIT ?"
         with self._database.reading() as rows:
             return [number for (number,) in rows.all(sql, (count_max,))]
@@ -226,8 +226,10 @@ class EventIndex:
         end of the previous page) and ignoring sequence numbers above `bound`. Results are sorted as
         the query asks, except that sorting by a user-defined field is left to the caller. If
         `timed`, a slow search raises `TooCostly`."""
-        terms = [each.terms for each in query.criteria]
-        criteria = [self._keys([*each, *_cut_marks(each)]) for each in terms if each is not None]
+        terms = [criterion.terms for criterion in query.criteria]
+        criteria = [
+            self._keys([*wanted, *_cut_marks(wanted)]) for wanted in terms if wanted is not None
+        ]
         found: set[tuple[int, int, int]] = set()
         with self._database.reading(QUERY_S_MAX if timed else None) as rows:
             for statement in _Planner(rows, query, position, bound).statements(criteria):
@@ -342,7 +344,7 @@ def _cut_marks(terms: Iterable[Term]) -> set[Term]:
     """Returns the terms which say that the fields of `terms` are not fully indexed. Fields share
     marks, because an event can have any number of them. An event's ID is never cut."""
     facets = {facet for facet, _ in terms} - {"eventID"}
-    return {("cut", str(crc32(each.encode(errors="replace")) % _CUT_MARKS)) for each in facets}
+    return {("cut", str(crc32(facet.encode(errors="replace")) % _CUT_MARKS)) for facet in facets}
 
 
 def _in_use(rows: Rows, keys: Sequence[int], numbers: str) -> list[int]:

@@ -98,7 +98,9 @@ class Events:
         def look() -> list[int]:
             wanted = Query((OneOf(("eventID",), frozenset({canonical_identifier(event_id)})),))
             found = self._index.find(wanted, None, None, SCANNED_EVENTS_MAX, timed=False)
-            return [each.position.number for each in found] + self._documents.numbers(behind)
+            return [candidate.position.number for candidate in found] + self._documents.numbers(
+                behind
+            )
 
         numbers = await self._chain.in_thread(look)
         return await self.open(list(dict.fromkeys(numbers))) if numbers else []
@@ -227,9 +229,11 @@ class Events:
         items were already listed.
         """
         found, following = await self._items_after(caller, after, names_max)
-        names = {it.name for it in found}
+        names = {named.name for named in found}
         first = await self._first_unindexed(caller, ANY_EPC, names)
-        new = (it.written for it in found if first.get(it.name, it.number) >= it.number)
+        new = (
+            named.written for named in found if first.get(named.name, named.number) >= named.number
+        )
         return EpcPage(tuple(new), following)
 
     async def has_value(self, caller: bytes, facets: Sequence[str], name: str) -> bool:
@@ -250,7 +254,9 @@ class Events:
         for number in reversed(numbers):
             (opened,) = await self.open([number], complete=True)
             texts = (await self._executor.run(caller, partial(facets_of, opened.event))).texts
-            first |= {it: number for each in facets for it in names if it in texts.get(each, ())}
+            first |= {
+                name: number for facet in facets for name in names if name in texts.get(facet, ())
+            }
         return first
 
     async def _items_after(
@@ -289,15 +295,15 @@ class Events:
     ) -> AsyncIterator[list[tuple[Candidate, Opened]]]:
         """Decrypts `candidates` and yields those that match `query`, in batches. An event that is
         not downloaded yet is skipped, or raises `Busy` if `complete` is true."""
-        by_number = {each.position.number: each for each in candidates}
+        by_number = {candidate.position.number: candidate for candidate in candidates}
         criteria = query.criteria
 
         def look(opened: list[Opened]) -> list[tuple[Candidate, Opened]]:
             found = []
-            for each in opened:
-                facets = facets_of(each.event) if criteria else None
+            for event in opened:
+                facets = facets_of(event.event) if criteria else None
                 if facets is None or all(criterion.met(facets) for criterion in criteria):
-                    found.append((by_number[each.number], each))
+                    found.append((by_number[event.number], event))
             return found
 
         async for batch in self._batches(list(by_number), complete=complete):
@@ -308,11 +314,15 @@ class Events:
         both, because subscribers have already received it."""
         earlier = await self._chain.in_thread(partial(self._documents.recordings, events))
         recorded = await self.open(list(earlier.values())) if earlier else []
-        known = {(it.number, it.entry.facts, it.document) for it in recorded if not it.entry.error}
+        known = {
+            (event.number, event.entry.facts, event.document)
+            for event in recorded
+            if not event.entry.error
+        }
         return [
-            it
-            for it in events
-            if (earlier.get(it.number), it.entry.facts, it.document) not in known
+            event
+            for event in events
+            if (earlier.get(event.number), event.entry.facts, event.document) not in known
         ]
 
     async def open(

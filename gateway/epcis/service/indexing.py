@@ -115,14 +115,14 @@ class EventIndexer(BlockConsumer):
         awaited: set[int] = set()
 
         def collect(events: Iterable[Opened | Missing]) -> None:
-            for each in events:
-                if isinstance(each, Opened):
-                    if not _is_rejected_packing(each):
-                        listings[each.number] = self._listing(each)
-                elif each.number in seen:
-                    awaited.add(each.number)
+            for event in events:
+                if isinstance(event, Opened):
+                    if not _is_rejected_packing(event):
+                        listings[event.number] = self._listing(event)
+                elif event.number in seen:
+                    awaited.add(event.number)
                 # Flush early to bound memory use and how long other writers wait.
-                if sum(len(one.keys) for one in listings.values()) >= TERMS_MAX:
+                if sum(len(listing.keys) for listing in listings.values()) >= TERMS_MAX:
                     self._index.add(list(listings.values()))
                     listings.clear()
 
@@ -162,7 +162,7 @@ def _parts(after: int, last: int) -> Iterable[range]:
 
 def _committed(block: FollowedBlock) -> list[Committed]:
     return [
-        Committed(each.sender, own_key(each.action), each.action.binding)
-        for each in block.actions
-        if isinstance(each.action, SupplyCapture)
+        Committed(applied.sender, own_key(applied.action), applied.action.binding)
+        for applied in block.actions
+        if isinstance(applied.action, SupplyCapture)
     ]

@@ -318,7 +318,7 @@ class JobStore:
         found = self._select(
             caller, "id = ? AND caller = ?", name, self._keys.tag(_CONTEXT, caller)
         )
-        return next((each for each in found if each.caller == caller), None)
+        return next((job for job in found if job.caller == caller), None)
 
     def page(self, caller: bytes, after: tuple[int, bytes] | None, count_max: int) -> list[Job]:
         """Returns a page of the caller's capture jobs, newest first. `after` is the (creation time,

@@ -90,7 +90,7 @@ class LocalLedger:
     async def owners(self, events: Sequence[Event]) -> Owners:
         def look() -> Owners:
             state, manufacturers = decoded(self._chain.state), {}
-            for gtin in {each for event in events for each in products_named(event)}:
+            for gtin in {gtin for event in events for gtin in products_named(event)}:
                 if (product := PRODUCT.get(state, gtin)) and product.manufacturer:
                     manufacturers[gtin] = product.manufacturer
             return Owners(parties_of(state, *events), manufacturers)
@@ -126,7 +126,7 @@ class LocalLedger:
         for epoch in range(current.epoch + 1 if current else 0):
             with suppress(Tampered):
                 keys.append(await self._keyring.find(CategoryName(*place, epoch)))
-        return [each for each in keys if each is not None]
+        return [key for key in keys if key is not None]
 
     async def write_key(self, readers: Readers | None, _builder: TransactionBuilder) -> CategoryKey:
         category = readers_category("parties" if readers else "consortium", readers or ())
@@ -151,5 +151,5 @@ class LocalLedger:
 
 def parties_of(state: StateReader, *events: Event) -> Mapping[str, str]:
     """Maps each GLN in `events` to the member that it is registered to. Omits unknown GLNs."""
-    glns = {each for event in events for each in parties_named(event)}
+    glns = {gln for event in events for gln in parties_named(event)}
     return {gln: member for gln in glns if (member := organization_at(state, gln))}

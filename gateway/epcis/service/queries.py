@@ -40,14 +40,14 @@ class Queries:
         stored, count = await self._chain.in_thread(
             lambda: (self._storage.values(NAMED_QUERY.decode), len(self._storage))
         )
-        self._queries = {each.name: each for each in stored}
+        self._queries = {query.name: query for query in stored}
         self.has_damaged = len(stored) < count
 
     def usage(self) -> Usage:
         return self._quota().usage("named queries", Producer.CALLERS)
 
     def _quota(self) -> FairBudget:
-        return FairBudget.among(QUERIES_MAX, (each.caller for each in self._queries.values()))
+        return FairBudget.among(QUERIES_MAX, (query.caller for query in self._queries.values()))
 
     async def create(self, caller: bytes, document: Mapping[str, Value]) -> NamedQuery:
         """Durably creates a query from `{"name": …, "query": {…}}`. Raises `EpcisProblem` if it is

@@ -89,7 +89,7 @@ class Shipments:
             return [whole.number]
         numbers, part = list[int](), 1
         while found := await self.events.existing(part_id(event_id, part)):
-            numbers += [each.number for each in found if self._is_ours(each)]
+            numbers += [event.number for event in found if self._is_ours(event)]
             part += 1
         return numbers
 
@@ -128,8 +128,8 @@ class Shipments:
 
         # Derived IDs keep equal amounts in two shipments from looking like one event sent twice.
         events = [
-            replace(each, id=uuid.uuid5(uuid.NAMESPACE_URL, f"{shipping.event_id} {index}").urn)
-            for index, each in enumerate([*made, *reversed(moves[1:])])
+            replace(event, id=uuid.uuid5(uuid.NAMESPACE_URL, f"{shipping.event_id} {index}").urn)
+            for index, event in enumerate([*made, *reversed(moves[1:])])
         ]
         events.append(replace(moves[0], id=shipping.event_id, step="shipping"))
         products = {
@@ -137,7 +137,7 @@ class Shipments:
             for gtin in sorted({documents.identifier(name).gtin for name in manifest.origins})
             if (product := PRODUCT.get(state, gtin)) is not None
         }
-        prefixes = documents.prefixes.union(*(each.gs1_prefixes for each in members(state)))
+        prefixes = documents.prefixes.union(*(member.gs1_prefixes for member in members(state)))
         return ShipmentFile(
             shipping,
             events,
@@ -185,13 +185,13 @@ class _Documents:
         self.events = dict[int, Event]()
         self.prefixes = set[str]()
         self._hidden = dict[str, Identifier]()
-        for each in opened:
+        for recorded in opened:
             with suppress(InvalidMessage, ValueError):  # Another member's event may be malformed.
-                (self.events[each.number],) = parse_document(each.document).events
+                (self.events[recorded.number],) = parse_document(recorded.document).events
         for event in self.events.values():
             keys = products.readable(event)
             named = [*event.epcs, *event.children, *event.outputs, *filter(None, [event.parent])]
-            for item in (*named, *(each.epc_class for each in event.quantities)):
+            for item in (*named, *(quantity.epc_class for quantity in event.quantities)):
                 if item.company_prefix_length and (item.gtin or item.kind is Kind.SSCC):
                     self.prefixes.add(item.key[1 : 1 + item.company_prefix_length])
                 if item.kind is Kind.SGTIN and (key := keys.get(item.gtin)):
@@ -212,7 +212,7 @@ class _Documents:
     def event(self, load: Load, time_ms: int) -> FileEvent:
         """Returns the shipment file's packing event for `load`, which is one container with the
         items and quantities in it. The event has the time `time_ms`, and no ID yet."""
-        items = [self.identifier(each) for each in load.items]
+        items = [self.identifier(name) for name in load.items]
         quantities = [
             Quantity(self.identifier(quantity.lot), Decimal(quantity.amount) / ONE, quantity.unit)
             for quantity in load.quantities

@@ -94,16 +94,16 @@ class Subscriptions:
         subscriptions = await self._chain.in_thread(
             partial(self._storage.values, SUBSCRIPTION.decode)
         )
-        for each in subscriptions:
+        for subscription in subscriptions:
             # A write reported as failed may have been committed and outlived its query.
-            if self._queries.find(each.query) is None and not self._queries.has_damaged:
-                await self.delete(each)
-        for each in subscriptions:
-            if self._queries.find(each.query) is not None:
-                self._subscriptions[each.id] = each
-                self._queue.put_nowait(each.id)
+            if self._queries.find(subscription.query) is None and not self._queries.has_damaged:
+                await self.delete(subscription)
+        for subscription in subscriptions:
+            if self._queries.find(subscription.query) is not None:
+                self._subscriptions[subscription.id] = subscription
+                self._queue.put_nowait(subscription.id)
             elif self._queries.has_damaged:
-                self._subscriptions[each.id] = each  # It waits for `create_query`.
+                self._subscriptions[subscription.id] = subscription  # It waits for `create_query`.
 
     def __len__(self) -> int:
         return len(self._subscriptions)
@@ -113,7 +113,8 @@ class Subscriptions:
 
     def _quota(self) -> FairBudget:
         return FairBudget.among(
-            SUBSCRIPTIONS_MAX, (each.caller for each in self._subscriptions.values())
+            SUBSCRIPTIONS_MAX,
+            (subscription.caller for subscription in self._subscriptions.values()),
         )
 
     def failing(self) -> int:
@@ -206,7 +207,11 @@ class Subscriptions:
 
     def of_query(self, query: str) -> list[Subscription]:
         """Returns all subscriptions to a named query, oldest first."""
-        return [each for each in self._subscriptions.values() if each.query == query]
+        return [
+            subscription
+            for subscription in self._subscriptions.values()
+            if subscription.query == query
+        ]
 
     def to_json(self, subscription: Subscription) -> dict[str, Value]:
         """Returns the subscription's API representation, including any delivery error."""
@@ -229,15 +234,15 @@ class Subscriptions:
         """Creates a named query. If it replaces a damaged one, its subscriptions resume."""
         async with self._changing:
             query = await self._queries.create(caller, document)
-            for each in self.of_query(query.name):
-                self._queue.put_nowait(each.id)
+            for subscription in self.of_query(query.name):
+                self._queue.put_nowait(subscription.id)
         return query
 
     async def delete_query(self, name: str) -> None:
         """Deletes the named query and all subscriptions to it."""
         async with self._changing:
-            for each in self.of_query(name):
-                await self.delete(each)
+            for subscription in self.of_query(name):
+                await self.delete(subscription)
             await self._queries.delete(name)
 
     # Delivery.

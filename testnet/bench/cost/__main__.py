@@ -36,7 +36,9 @@ def main() -> None:
         for name, cost in costs.items():
             print(json.dumps({"operation": name, **cost.counts}))
     if options.calls:
-        options.calls.write_text(json.dumps({name: it.by_function for name, it in costs.items()}))
+        options.calls.write_text(
+            json.dumps({name: cost.by_function for name, cost in costs.items()})
+        )
     if options.update:
         budgets.save(options.update, costs)
     if options.check and not budgets.CALLS_ARE_COMPARABLE:
@@ -86,7 +88,7 @@ def _count(bundle: bytes | None, *, native: bool) -> dict[str, Cost]:
     with clock.installed():  # Before the imports, because some modules keep the clock they find.
         with Profile() as imports:
             _import_node()
-        if any(each.code == _COMPILE for each in imports.getstats()):
+        if any(entry.code == _COMPILE for entry in imports.getstats()):
             print("Bytecode cannot be saved, so node start counts too many calls.", file=sys.stderr)
         # An earlier import would load the node's modules before they are counted.
         from testnet.bench.cost.operations import count_operations  # noqa: PLC0415

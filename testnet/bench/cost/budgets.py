@@ -43,10 +43,10 @@ def save(folder: Path, costs: Mapping[str, Cost]) -> None:
     with (folder / _CALLS).open("w") as file:
         table = csv.writer(file, lineterminator="\n")
         table.writerow(["function", *costs])
-        for function in sorted({each for cost in costs.values() for each in cost.by_function}):
+        for function in sorted({name for cost in costs.values() for name in cost.by_function}):
             calls = [round(cost.by_function.get(function, 0), 1) for cost in costs.values()]
             if any(calls):
-                table.writerow([function, *(f"{each:g}" if each else "" for each in calls)])
+                table.writerow([function, *(f"{count:g}" if count else "" for count in calls)])
 
 
 def problems(folder: Path, costs: Mapping[str, Cost]) -> Iterator[str]:
@@ -76,7 +76,10 @@ def _read_ceilings(folder: Path) -> dict[str, dict[str, float]]:
 def _largest_growth(folder: Path, name: str, cost: Cost) -> Iterator[str]:
     with (folder / _CALLS).open() as file:
         before = {row["function"]: float(row.get(name) or 0) for row in csv.DictReader(file)}
-    growth = [(round(now - before.get(it, 0), 1), it) for it, now in cost.by_function.items()]
+    growth = [
+        (round(now - before.get(function, 0), 1), function)
+        for function, now in cost.by_function.items()
+    ]
     for added, function in nlargest(FUNCTIONS_SHOWN, growth):
         if added > 0:
             yield f"{added:+12,.1f} calls from {function}"

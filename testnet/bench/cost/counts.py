@@ -47,10 +47,10 @@ def cost_of(profile: Profile, operations: int, rows: int, written: int, slept_s:
     for entry in profile.getstats():
         code = entry.code
         received[code if isinstance(code, str) else code.co_qualname] += entry.callcount
-        made[_name(code)] += sum(each.callcount for each in entry.calls or ())
+        made[_name(code)] += sum(callee.callcount for callee in entry.calls or ())
     totals = {
         "calls": received.total(),
-        **{kind: sum(received[each] for each in names) for kind, names in COUNTED.items()},
+        **{kind: sum(received[name] for name in names) for kind, names in COUNTED.items()},
         "rows": rows,
         "bytes": written,
         "slept_ms": slept_s * 1_000,
@@ -76,6 +76,6 @@ def _name(code: CodeType | str) -> str:
 def _source(filename: str) -> str:
     """Returns the path of a file within Medlock, or else its library's name in parentheses."""
     path, roots = Path(filename), {_ROOT, *map(Path, sys.path)}
-    root = next((each for each in path.parents if each in roots), path.parent)
+    root = next((parent for parent in path.parents if parent in roots), path.parent)
     below = path.relative_to(root)
     return str(below) if root == _ROOT else f"({below.parts[0].removesuffix('.py')})"

@@ -80,7 +80,7 @@ def count_operations(
 
 def changed_rows() -> int:
     """Returns the rows that all open SQLite connections have inserted, updated or deleted."""
-    return sum(each.total_changes() for each in apsw.connections())
+    return sum(connection.total_changes() for connection in apsw.connections())
 
 
 async def _commit(transport: Transport, built: BuiltTransaction) -> None:
@@ -103,8 +103,8 @@ class _Run:
             await self._start(tasks, first.name, imports)
             written = written_bytes() - before_bytes
             self.costs["node start"] = cost_of(imports, 1, changed_rows(), written, 0)
-            for each in others:
-                await self._start(tasks, each.name, Profile())
+            for other in others:
+                await self._start(tasks, other.name, Profile())
             await asyncio.sleep(5)  # The nodes connect, and their gateways start.
             home = await self._connect(AUTHOR)
             await self._transactions()
@@ -133,15 +133,15 @@ class _Run:
         """Counts the work of `step` on `inputs`, each of which stands for `size` operations."""
         clock, counted = self._clock, inputs[WARM_UPS:]
         with clock.expecting_traffic():
-            for each in inputs[:WARM_UPS]:
-                await step(each)
+            for argument in inputs[:WARM_UPS]:
+                await step(argument)
         # Start on a full second, so that the same periodic work is counted in every run.
         await asyncio.sleep(2 - clock.now_s % 1)
         before_s, before_rows, before_bytes = clock.slept_s, changed_rows(), written_bytes()
         with Profile() as profile:
             with clock.expecting_traffic():
-                for each in counted:
-                    await step(each)
+                for argument in counted:
+                    await step(argument)
             slept_s = clock.slept_s - before_s
             await asyncio.sleep(1)  # Work that was left to the background counts too.
         rows, written = changed_rows() - before_rows, written_bytes() - before_bytes
@@ -158,7 +158,9 @@ class _Run:
             await commit(batch[-1])
 
         await self._count("lone transaction", commit, author.transactions(WARM_UPS + 20, 1))
-        batches = [author.transactions(it, 1) for it in [9] * WARM_UPS + [BATCH_TRANSACTIONS] * 2]
+        batches = [
+            author.transactions(size, 1) for size in [9] * WARM_UPS + [BATCH_TRANSACTIONS] * 2
+        ]
         await self._count("transaction under load", commit_all, batches, BATCH_TRANSACTIONS)
 
     async def _writes(self, home: Transport) -> None:
@@ -166,15 +168,15 @@ class _Run:
         post = partial(gateway.post_bundle, home)
         await self._count("FHIR resource", post, bundles, gateway.BUNDLE_RESOURCES)
         async with hl7v2.sending(self._testnet, AUTHOR) as send:
-            messages = [each for number in range(6) for each in hl7v2.messages_of(number)]
+            messages = [message for number in range(6) for message in hl7v2.messages_of(number)]
             await self._count("HL7 message", send, messages)
 
     async def _reads(self) -> None:
         read = await gateway.permitted_read(self._testnet, AUTHOR, READER)
         wallets = await load.enroll_services(self._testnet, READER, WARM_UPS + 12)
-        readers = [await self._connect(READER, each) for each in wallets]
-        for each in readers:
-            await each.call(Request("GET", "/v1/time"))  # Connects and gets a token.
+        readers = [await self._connect(READER, wallet) for wallet in wallets]
+        for transport in readers:
+            await transport.call(Request("GET", "/v1/time"))  # Connects and gets a token.
         await self._count("first read", lambda reader: reader.call(read), readers)
         await self._count("repeated read", lambda reader: reader.call(read), readers * 4)
 
