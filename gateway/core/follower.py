@@ -109,8 +109,11 @@ class _ConsumerState:
     def batches(self, first: FollowedBlock) -> Iterator[list[FollowedBlock]]:
         """Yields lists of blocks to process together. They start with `first` and, if the consumer
         accepts batches, continue with the queued blocks."""
+        if not self.batch_actions:
+            yield [first]
+            return
         batch, size = [first], len(first.actions)
-        for _ in range(self.queue.qsize() if self.batch_actions else 0):
+        for _ in range(self.queue.qsize()):
             block = self.queue.get_nowait()
             if size + len(block.actions) > self.batch_actions:
                 yield batch

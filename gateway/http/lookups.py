@@ -109,7 +109,8 @@ def _numbered(store: ResourceStore, number: str) -> tuple[bytes, ...]:
         for card, entry in PRINCIPAL.scan(state, bytes.fromhex(number)):
             if entry.kind == "patient":
                 patient = id_in_use(state, card, store.chain.member)
-                found |= {patient} if store.persons.patients_of(patient) else set()
+                if store.persons.patients_of(patient):
+                    found |= {patient}
     if not found:
         cause = "no patient of this organization has this record number or card number"
         fix = "check the number, or use the patient's pseudonym"

@@ -83,7 +83,8 @@ class KeyGranter:
         The keys are still granted, because a major accident also causes many emergencies.
         """
         accesses = list(logged_accesses(block))
-        if cited := _emergencies(block):
+        cited = _emergencies(block)
+        if cited:
             await self._chain.in_thread(lambda: self._warn_of_surges(cited))
         await self._serve(accesses)
 
@@ -93,9 +94,11 @@ class KeyGranter:
         ones meanwhile."""
         late: list[Unavailable] = []
         for _ in range(ATTEMPTS_MAX):
-            if await self._grant_all(await self._pending(accesses), late):
+            pending = await self._pending(accesses)
+            if await self._grant_all(pending, late):
                 break
         else:
+            # One rejected grant fails its whole batch, so the rest are sent one by one.
             for due in await self._pending(accesses):
                 await self._grant([due], late)
         if late:
@@ -157,7 +160,8 @@ class KeyGranter:
         self, entry: AccessEntry, inherited: Container[bytes], /
     ) -> list[AccessedContent]:
         """Returns the contents of the access `entry` whose keys this gateway must grant."""
-        is_foreign, owner = entry.organization != self._chain.member, self._chain.owner
+        is_foreign = entry.organization != self._chain.member
+        owner = self._chain.owner
         return [
             content
             for content in entry.contents

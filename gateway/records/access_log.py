@@ -140,8 +140,10 @@ class AccessLogger:
         batch: list[_Entry] = []
         self._waiting = _round_robin(self._waiting)
         for entry in self._waiting:
-            weight, size = weight - entry.weight, size - entry.size
-            if batch and (min(weight, size) < 0 or len(batch) == parameters.actions_max):
+            weight -= entry.weight
+            size -= entry.size
+            is_full = weight < 0 or size < 0 or len(batch) == parameters.actions_max
+            if batch and is_full:
                 break
             batch.append(entry)
         del self._waiting[: len(batch)]

@@ -89,15 +89,18 @@ class DeferredAccesses:
         known: LocalLogEntry | None = None
         parameters = await self._chain.in_thread(self._chain.parameters)
         while True:
-            before, known = known, await self._committed_state()
+            before = known
+            known = await self._committed_state()
             waiting = await self._pending(known)
             now_ms = self._chain.clock.wall_ms()  # Block time may stand still.
-            if len(waiting) < TRANSACTION_ACCESSES_MAX and all(
+            are_few = len(waiting) < TRANSACTION_ACCESSES_MAX
+            can_wait = are_few and all(
                 access.repeats
                 and not self._lines.problem
                 and abs(now_ms - access.accessed_ms) < gather_ms
                 for access in map(_deferred, waiting)
-            ):
+            )
+            if can_wait:
                 return
             stuck = before == known
             try:

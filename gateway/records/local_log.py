@@ -216,10 +216,13 @@ class LocalLog:
         found: list[_Line] = []
         while start < len(raw):
             line = _read_line(raw, start, None)
-            start += 1 if line is None else len(line.raw)
-            if line is not None and line.head == known.head:
+            if line is None:
+                start += 1
+                continue
+            start += len(line.raw)
+            if line.head == known.head:
                 found.clear()
-            elif line is not None:
+            else:
                 found.append(line)
         for line in found:
             deferred = line.action.deferred

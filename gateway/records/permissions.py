@@ -293,7 +293,9 @@ class Permissions:
         grantees = (self._actor.principal, organization_owner(self._member))
         for patient, grantee in product(patients, grantees):
             listed = ACTIVE_CONSENTS.get(self._state, patient, grantee)
-            for consent in listed.consents if listed is not None else ():
+            if listed is None:
+                continue
+            for consent in listed.consents:
                 entry = CONSENT.get(self._state, consent)
                 assert entry is not None, "an indexed consent is missing from the state"
                 yield entry

@@ -184,7 +184,9 @@ def _consents(
     for covering_id in person_of(state, patient).covering(patient):
         for grantee in grantees:
             listed = ACTIVE_CONSENTS.get(state, covering_id, grantee)
-            for consent in () if listed is None else listed.consents:
+            if listed is None:
+                continue
+            for consent in listed.consents:
                 entry = CONSENT.get(state, consent)
                 assert entry is not None, "an indexed consent is missing from the state"
                 yield entry

@@ -407,7 +407,8 @@ class AuditedReader:
             chunk: dict[Listed, ReadPlan | None] = {}
             size = 0
             for line, plan in zip(listed, plans, strict=False):
-                size += 0 if plan is None else self._chain.content_size(plan.entry)
+                if plan is not None:
+                    size += self._chain.content_size(plan.entry)
                 if size > STREAM_CHUNK_BYTES and chunk:
                     break
                 chunk[line] = plan
@@ -471,11 +472,10 @@ class AuditedReader:
         *,
         is_limited: bool = True,
     ) -> T:
-        hashes = ciphertexts(read.plan.entry for read in logged if isinstance(read, _Permitted))
+        permitted = [read for read in logged if isinstance(read, _Permitted)]
+        hashes = ciphertexts(read.plan.entry for read in permitted)
         contents = await self._chain.obtain(hashes, required=False)
-        wanted = [
-            _wanted(read) for read in logged if isinstance(read, _Permitted) and read.key is None
-        ]
+        wanted = [_wanted(read) for read in permitted if read.key is None]
 
         @cache
         def hides_display(owner: bytes, author: bytes, record: bytes) -> bool:
@@ -488,18 +488,27 @@ class AuditedReader:
             plans = [read.plan if isinstance(read, _Permitted) else read for read in logged]
             # The plan did not know the true size of content that this node did not have yet.
             limited = self._fit(requester, plans) if is_limited else plans
-            pairs = zip(logged, limited, strict=True)
-            fitting = [plan if isinstance(plan, TooLarge) else read for read, plan in pairs]
-            decrypt = partial(self._decrypt, contents, keys, hides_display)
-            return use([read if isinstance(read, ReadError) else decrypt(read) for read in fitting])
+            outcomes: list[_Outcome] = []
+            for read, plan in zip(logged, limited, strict=True):
+                if isinstance(plan, TooLarge):
+                    outcomes.append(plan)
+                elif isinstance(read, ReadError):
+                    outcomes.append(read)
+                else:
+                    outcomes.append(self._decrypt(contents, keys, hides_display, read))
+            return use(outcomes)
 
         def finish_if_possible() -> list[T]:
+            """Returns the result in a list, because it may be None, or [] if a key is missing."""
             keys = self._awaited_keys.at_hand(key.name for key in wanted)
-            return [finish(keys)] if all(key.name in keys for key in wanted) else []
+            if all(key.name in keys for key in wanted):
+                return [finish(keys)]
+            return []
 
         with contents.reading():
-            if finished := await self._chain.in_thread(finish_if_possible):
-                return finished[0]
+            finished = await self._chain.in_thread(finish_if_possible)
+        if finished:
+            return finished[0]
         granted = await self._awaited_keys.keys(wanted)
         with contents.reading():
             return await self._chain.in_thread(lambda: finish(granted))
@@ -574,9 +583,8 @@ class AuditedReader:
             valid = [plan for plan in plans if isinstance(plan, ReadPlan)]
             settled = {plan: _Permitted(plan, None) for plan in valid if plan.basis is None}
             if may_repeat:
-                settled |= self._repeat(
-                    requester, [plan for plan in valid if plan.basis], is_continued=is_continued
-                )
+                to_log = [plan for plan in valid if plan.basis]
+                settled |= self._repeat(requester, to_log, is_continued=is_continued)
             return [
                 settled.get(plan, plan) if isinstance(plan, ReadPlan) else plan for plan in plans
             ]
@@ -587,27 +595,23 @@ class AuditedReader:
             if not open_plans:
                 break
             settled = await self._log_once(requester, open_plans)
-            again = [plan for plan in open_plans if plan not in settled]
-            settled |= zip(again, await self._replan(requester, again), strict=True)
+            # The ledger rejected these, so a consent may have changed since they were planned.
+            rejected = [plan for plan in open_plans if plan not in settled]
+            replanned = await self._replan(requester, rejected)
+            settled |= zip(rejected, replanned, strict=True)
             outcomes = [
                 settled[outcome] if isinstance(outcome, ReadPlan) else outcome
                 for outcome in outcomes
             ]
-        self._remember(
-            requester,
-            owners,
-            [
-                outcome
-                for outcome in outcomes
-                if isinstance(outcome, _Permitted) and outcome.plan.basis
-            ],
-        )
+        logged = [read for read in outcomes if isinstance(read, _Permitted) and read.plan.basis]
+        self._remember(requester, owners, logged)
         return [_unsettled() if isinstance(outcome, ReadPlan) else outcome for outcome in outcomes]
 
     def _without_locked(self, plans: Sequence[ReadPlan | ReadError]) -> list[ReadPlan | ReadError]:
         """Replaces reads whose keys are out of reach with errors, so that they are not logged."""
         names = (_key_name(plan) for plan in plans if isinstance(plan, ReadPlan))
-        if not (locked := self._awaited_keys.out_of_reach(names)):
+        locked = self._awaited_keys.out_of_reach(names)
+        if not locked:
             return list(plans)
         return [
             locked.get(_key_name(plan), plan) if isinstance(plan, ReadPlan) else plan
@@ -629,12 +633,16 @@ class AuditedReader:
     def _remember(
         self, requester: Requester, owners: Iterable[bytes], reads: Sequence[_Permitted]
     ) -> None:
-        now_ms, reader = self._chain.clock.wall_ms(), requester.principal
-        for owner in owners if reads else ():
+        if not reads:
+            return
+        now_ms = self._chain.clock.wall_ms()
+        reader = requester.principal
+        for owner in owners:
             self._recent.put(reader, (owner, requester.purpose), _Recent(now_ms, None))
         for claim, _ in _claims(requester, [read.plan for read in reads]):
             self._recent.put(reader, _digest(claim), _Recent(now_ms, None))
-        for group, logged in {_group_of(read.plan): read.logged for read in reads}.items():
+        logged_by_group = {_group_of(read.plan): read.logged for read in reads}
+        for group, logged in logged_by_group.items():
             self._recent.put(reader, (group, requester.purpose), _Recent(now_ms, logged))
 
     def _repeat(
@@ -649,8 +657,12 @@ class AuditedReader:
             recent = self._recent.get(requester.principal, (_group_of(plan), requester.purpose))
             if recent is not None and recent.logged is not None:
                 groups.setdefault((recent.logged, plan.basis), []).append(plan)
-        state, at_ms = decoded(self._chain.state), self._chain.next_block_ms()
-        if not (groups and self._local_log.has_room_for_repeats() and self._chain.may_send()):
+        state = decoded(self._chain.state)
+        at_ms = self._chain.next_block_ms()
+        if not groups:
+            return {}
+        can_log_locally = self._local_log.has_room_for_repeats() and self._chain.may_send()
+        if not can_log_locally:
             return {}
         actor = Actor(requester.principal, self._chain.member)
         repeated: dict[ReadPlan, _Permitted] = {}
@@ -663,8 +675,11 @@ class AuditedReader:
             ready = [plan for plan in covered if _key_name(plan) in keys]
             due = self._not_covered(requester, ready, first) if is_continued else ready
             claims = [claim for claim, _ in _claims(requester, due)]
-            if not claims or self._write_lines(claims, at_ms, first.access) is None:
-                repeated |= {plan: _Permitted(plan, first, keys[_key_name(plan)]) for plan in ready}
+            if claims:
+                error = self._write_lines(claims, at_ms, first.access)
+                if error is not None:
+                    continue  # These reads are logged on the chain instead.
+            repeated |= {plan: _Permitted(plan, first, keys[_key_name(plan)]) for plan in ready}
         return repeated
 
     def _not_covered(
@@ -756,7 +771,8 @@ class AuditedReader:
         self, claims: Sequence[AccessClaim], accessed_ms: int, repeats: bytes | None = None
     ) -> Unavailable | None:
         # A later gateway wallet may have to send these IDs, so they do not have this one's tag.
-        random, owner = self._chain.random, gateway_owner(self._chain.member)
+        random = self._chain.random
+        owner = gateway_owner(self._chain.member)
         actions = [
             action_of(claim, new_case_id(claim.patient, random(16), owner)) for claim in claims
         ]

@@ -74,6 +74,7 @@ def _changed(step: Step) -> Iterator[Topic]:
     yield from (EVERYTHING, (step.type,))
     # The search parameter also covers elements with other names, such as `masterIdentifier`.
     for element in (step.resource or {}).values():
-        for identifier in element if isinstance(element, list) else [element]:
+        candidates = element if isinstance(element, list) else [element]
+        for identifier in candidates:
             if isinstance(identifier, dict) and isinstance(value := identifier.get("value"), str):
                 yield step.type, value.strip().casefold()

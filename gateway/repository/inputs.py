@@ -72,7 +72,8 @@ class Inputs:
 
     def _url(self, page: str | None) -> str:
         pairs = sorted(pair for pair in self.values.items() if pair[0] != PAGE)
-        pairs += [] if page is None else [(PAGE, page)]
+        if page is not None:
+            pairs.append((PAGE, page))
         query = urlencode(pairs, quote_via=quote, safe=",:|/")
         return f"{self.path}?{query}".removesuffix("?")
 

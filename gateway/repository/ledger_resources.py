@@ -706,7 +706,8 @@ async def _targets(context: Context, query: Query) -> list[bytes]:
             for operand in criterion.operands:
                 if isinstance(operand, ReferenceOperand):
                     record = to_record(operand.name)
-                    named += [] if record is None else [record]
+                    if record is not None:
+                        named.append(record)
     owners = scope_of(query).owners
     if not owners and not any(
         isinstance(criterion, Filter) and criterion.parameter.name in {"_id", "target"}

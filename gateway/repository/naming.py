@@ -184,20 +184,8 @@ def check_may_set(context: Context, state: DecodedState, changes: Mapping[bytes,
     """Rejects the `changes`, which are keyed by record, if they set a name that the caller may not
     set, or shadow a Patient's id with an alias or the reverse."""
     store = context.store
-    for record, step in () if context.caller.is_service else changes.items():
-        if _changes_service_name(store, state, record, step):
-            text = (
-                "only a service may set or remove an id or key by which feeds and imports file data"
-            )
-            fix = "create the resource with POST, and leave HL7 v2 keys and aliases as they are"
-            raise problem(
-                403, "record.name_protected", text, step.entry.request_expression("url"), fix=fix
-            )
-        if step.type == "Patient" and not _may_number(context, state, record, step):
-            text = "staff may only give an unused number to a patient whom they register"
-            fix = "make the change in the hospital's admission system, or propose a merge"
-            where = f"{step.entry.resource_expression}.identifier"
-            raise problem(403, "patient.numbers_protected", text, where, fix=fix)
+    if not context.caller.is_service:
+        _check_staff_may_set(context, state, changes)
     named = new_ids(step.entry for step in changes.values() if step.action == "create")
     rivals = {
         spelling: named[name]
@@ -211,6 +199,25 @@ def check_may_set(context: Context, state: DecodedState, changes: Mapping[bytes,
             text, fix = "this id already leads to a patient", "choose a different id"
             where = entry.request_expression("url")
             raise problem(409, "patient.other_id", text, where, code="conflict", fix=fix)
+
+
+def _check_staff_may_set(
+    context: Context, state: DecodedState, changes: Mapping[bytes, Step]
+) -> None:
+    for record, step in changes.items():
+        if _changes_service_name(context.store, state, record, step):
+            text = (
+                "only a service may set or remove an id or key by which feeds and imports file data"
+            )
+            fix = "create the resource with POST, and leave HL7 v2 keys and aliases as they are"
+            raise problem(
+                403, "record.name_protected", text, step.entry.request_expression("url"), fix=fix
+            )
+        if step.type == "Patient" and not _may_number(context, state, record, step):
+            text = "staff may only give an unused number to a patient whom they register"
+            fix = "make the change in the hospital's admission system, or propose a merge"
+            where = f"{step.entry.resource_expression}.identifier"
+            raise problem(403, "patient.numbers_protected", text, where, fix=fix)
 
 
 def _changes_service_name(

@@ -147,16 +147,17 @@ def _details(resource_type: str, criterion: Criterion) -> Iterator[Criterion]:
 
 def _patients(context: Context, view: View, query: Query) -> set[bytes]:
     is_person = not context.caller.is_service
-    by_type = [replace(query, type=resource_type, types=()) for resource_type in query.types] or [
-        query
-    ]
+    by_type = [replace(query, type=resource_type, types=()) for resource_type in query.types]
+    if not by_type:
+        by_type = [query]
     if context.requester.is_app and any(map(_lists_shared, by_type)):
         text = "an app cannot use _revinclude to list the resources that organizations own"
         fix = "name a clinical type in _revinclude, or search that type by patient"
         raise problem(403, "search.no_person", text, "http._revinclude", fix=fix)
     if not all(_names_patient(view.state, typed_query) for typed_query in by_type):
-        for typed_query in by_type if is_person else ():
-            _check_administrative(context, typed_query)
+        if is_person:
+            for typed_query in by_type:
+                _check_administrative(context, typed_query)
         return set()
     if is_lookup(query) and not is_person:
         return set()

@@ -75,10 +75,11 @@ class StoredRecords:
         """Yields (record, version) for each unrestricted version of each of `records`."""
         for record in records:
             last = queries.record(self.state, record)
-            for stored in queries.record_versions(self.state, record, last.version) if last else ():
-                if stored.content and stored.content.category != restricted_category(
-                    owner_of(record)
-                ):
+            if not last:
+                continue
+            restricted = restricted_category(owner_of(record))
+            for stored in queries.record_versions(self.state, record, last.version):
+                if stored.content and stored.content.category != restricted:
                     yield record, stored.version
 
     def followers_of(self, records: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
@@ -201,7 +202,9 @@ class Moves:
     ) -> None:
         context = self._context
         wanted = await context.in_thread(lambda: list(dict.fromkeys(versions)))
-        for outcome in await context.read_stored(wanted) if wanted else ():
+        if not wanted:
+            return
+        for outcome in await context.read_stored(wanted):
             if isinstance(outcome, Opened):
                 owner = owner_of(outcome.record)
                 self.moving.append((Destination(owner, category(owner)), outcome))

@@ -115,9 +115,8 @@ class Repository(Context):
             if transaction.is_empty:
                 return transaction.results()
 
-            async with store.record_index.being_written(
-                [change.record for change in transaction.changes]
-            ):
+            records = [change.record for change in transaction.changes]
+            async with store.record_index.being_written(records):
                 try:
                     # 4. Commit.
                     height = await transaction.commit()

@@ -115,8 +115,10 @@ class Transaction:
         are none. With `expects_new`, creating a Patient who turns out to exist is a lost race.
         With `key_use`, the transaction uses up that idempotency key.
         Blocking. Raises `FhirProblem` (413) if the entries have too many conditions."""
-        self._context, self._store = context, context.store
-        self._mark, self._expects_new = mark, expects_new
+        self._context = context
+        self._store = context.store
+        self._mark = mark
+        self._expects_new = expects_new
         self._key_use = key_use
         self._is_stored = False
         """Whether an earlier attempt with the same idempotency key has been committed."""
@@ -166,7 +168,8 @@ class Transaction:
     def _repeat_name(self) -> bytes | None:
         """Returns the name that this write shares with its retries, which wait for it and reuse its
         seed. Returns None for plain creates, because each repeat of those is a new write."""
-        context, entries = self._context, self._entries
+        context = self._context
+        entries = self._entries
         if self._is_repeatable:
             return context.random_for(entries[0])(16) if entries else None
         methods = {entry.request.method for entry in entries if entry.request}
@@ -195,24 +198,29 @@ class Transaction:
         if self._conditions:
             found = await match_entries(context, self._entries, self._conditions, self._patients)
         async with self._logging_rejections():
-            await context.in_thread(partial(self._decide, found))
+            changes = await context.in_thread(partial(self._decide, found))
             if not self._is_stored:
                 steps = [result.step for result in self._results.values()]
                 await check_nothing_dropped(context, steps)
             await self._check_dangling()
-            await self._describe_shared_drugs()
-            self.changes = [await self._with_displays(change) for change in self.changes]
-            self.changes = [await self._with_citation(change) for change in self.changes]
-            await self._drop_unchanged()
-            await self._drop_stale_imports()
-            self._drop_repeated()
+
+            # The content must be final before it is compared with the stored content.
+            changes = await self._describe_shared_drugs(changes)
+            changes = [await self._with_displays(change) for change in changes]
+            changes = [await self._with_citation(change) for change in changes]
+
+            changes = await self._drop_unchanged(changes)
+            changes = await self._drop_stale_imports(changes)
+            changes = self._drop_repeated(changes)
+            self.changes = changes
+
             sealed = {
                 change.record: (change.destination, change.content)
-                for change in self.changes
+                for change in changes
                 if change.destination
             }
             self._moves = Moves(context, sealed)
-            await self._moves.prepare({change.record: change.step for change in self.changes})
+            await self._moves.prepare({change.record: change.step for change in changes})
 
     @property
     def may_be_erased(self) -> bool:
@@ -241,17 +249,29 @@ class Transaction:
                 for action in self._store.used_keys.actions(self._key_use):
                     draft.builder.add(action)
 
-        moving, limits = self._moves.moving, self._store.chain.parameters()
-        targets = [change.destination for change in self.changes] + [to for to, _ in moving]
+        moving = self._moves.moving
+        limits = self._store.chain.parameters()
         copies = [change.copy for change in self.changes if change.copy]
+
+        targets = [change.destination for change in self.changes]
+        targets += [destination for destination, _ in moving]
         targets += [copy.destination for copy in copies]
-        destinations = [to for to in targets if to and not self._patients.is_new(to.owner)]
+        # A new patient's keys are made in this transaction, so the writer need not look for them.
+        destinations = [
+            target for target in targets if target and not self._patients.is_new(target.owner)
+        ]
+
         room = min(limits.actions_max, limits.attachments_max) // 4
-        is_small = not moving and len(self.changes) + len(copies) + len(self._requests) <= room
+        write_count = len(self.changes) + len(copies) + len(self._requests)
+        is_small = not moving and write_count <= room
+
         size = sum(sealed_size(len(change.content)) for change in self.changes)
-        if self._step_aside and (moving or size > limits.inline_attachment_bytes_max):
+        may_be_slow = bool(moving) or size > limits.inline_attachment_bytes_max
+        if self._step_aside and may_be_slow:
             steps = [change.step for change in self.changes]
-            self._step_aside(await self._context.in_thread(partial(changed_topics, steps)))
+            topics = await self._context.in_thread(partial(changed_topics, steps))
+            self._step_aside(topics)
+
         async with self._logging_rejections():
             written = await self._store.writer.write(
                 destinations,
@@ -271,9 +291,8 @@ class Transaction:
         assert header is not None, "a committed block is missing from the store"
         try:
             deleted = [change.record for change in self.changes if change.step.action == "delete"]
-            self._store.record_index.add(
-                self._index_items(self.changes, header.timestamp_ms), deleted
-            )
+            items = self._index_items(self.changes, header.timestamp_ms)
+            self._store.record_index.add(items, deleted)
             if self._key_use is not None:
                 self._store.used_keys.add(self._key_use.values)
         except (Busy, OSError) as failure:
@@ -295,8 +314,8 @@ class Transaction:
         """Returns the result of each entry, in bundle order."""
         return [self._results[index] for index in sorted(self._results)]
 
-    def _decide(self, found: Mapping[Lookup, Sequence[str]]) -> None:
-        """Plans the changes, given the ids that each condition has `found`."""
+    def _decide(self, found: Mapping[Lookup, Sequence[str]]) -> list[_Change]:
+        """Returns the changes, given the ids that each condition has `found`."""
         # Names and patients come from the index. The snapshot follows, so that it has them all.
         earlier = naming.check_unused(self._store, self._entries)
         check_not_deleted(self._context, self._names, earlier)
@@ -309,14 +328,15 @@ class Transaction:
         with self._store.chain.snapshot() as state:
             naming.check_not_erased(self._context, state, planned.steps)
             self._check_external_references(state, planned)
-            self._add_changes(StoredRecords(self._store, state, earlier), planned.steps)
-            naming.check_may_set(
-                self._context, state, {change.record: change.step for change in self.changes}
-            )
-        self._check_expected_patient(self.changes)
-        self._check_deletions(self.changes)
-        _check_identifiers(self.changes)
+            stored = StoredRecords(self._store, state, earlier)
+            changes = self._changes_of(stored, planned.steps)
+            steps_by_record = {change.record: change.step for change in changes}
+            naming.check_may_set(self._context, state, steps_by_record)
+        self._check_expected_patient(changes)
+        self._check_deletions(changes)
+        _check_identifiers(changes)
         self._results = {step.entry.index: _unwritten_result(step) for step in planned.steps}
+        return changes
 
     async def _check_dangling(self) -> None:
         """Rejects an update that adds a reference to a nonexistent resource. A broken reference
@@ -337,18 +357,25 @@ class Transaction:
             ]
         _reject_unknown(missing)
 
-    async def _describe_shared_drugs(self) -> None:
-        written = {change.record: change.step.resource for change in self.changes}
+    async def _describe_shared_drugs(self, changes: list[_Change]) -> list[_Change]:
+        """Returns `changes` with a description of each shared drug that they refer to."""
+        written = {change.record: change.step.resource for change in changes}
         state = self._store.chain.state
-        for index, original in enumerate(self.changes):
+        described = list(changes)
+        for index, original in enumerate(changes):
             posted = original.step.resource
-            resource = posted and await with_shared_drug(self._context, posted, written)
-            if resource != posted:
-                change = replace(original, content=canonical(resource), described=resource)
-                if stored := queries.record(state, original.record):
-                    compare = partial(self._compared_by_size, change, stored)
-                    change = await self._context.in_thread(compare)
-                self.changes[index] = change
+            if not posted:
+                continue
+            resource = await with_shared_drug(self._context, posted, written)
+            if resource == posted:
+                continue
+            change = replace(original, content=canonical(resource), described=resource)
+            stored = queries.record(state, change.record)
+            if stored is not None:
+                compare = partial(self._compared_by_size, change, stored)
+                change = await self._context.in_thread(compare)
+            described[index] = change
+        return described
 
     async def _with_displays(self, change: _Change) -> _Change:
         """Returns `change` with the stored displays that its writer could not see, and so could not
@@ -386,58 +413,59 @@ class Transaction:
     def _compared_by_size(self, update: _Change, stored: RecordEntry) -> _Change:
         """Sets `may_be_unchanged` if `update` may be as long as the `stored` version. A caller
         without a read scope may compare only what they wrote themselves."""
-        chain, caller = self._store.chain, self._context.caller
+        caller = self._context.caller
         may_compare = (
             caller.may("r", update.step.type) or stored.actor == caller.requester.principal
         )
-        size = chain.content_size(stored)
+        size = self._store.chain.content_size(stored)
         is_alike = not update.moves and size == sealed_size(len(update.content))
-        # Most records have the same padded size, so the index is asked about the exact length.
-        is_alike = is_alike and not self._store.record_index.has_other_size(
-            update.record, stored.version, len(update.content)
-        )
+        if is_alike:
+            # Most records have the same padded size, so the index is asked about the exact length.
+            index = self._store.record_index
+            is_alike = not index.has_other_size(update.record, stored.version, len(update.content))
         return replace(update, may_be_unchanged=may_compare and is_alike)
 
-    async def _drop_unchanged(self) -> None:
-        """Drops the updates that change nothing. The comparison reveals the stored content, so it
-        is a read. Records that the caller may not read count as changed."""
-        updates = [change for change in self.changes if change.may_be_unchanged]
+    async def _drop_unchanged(self, changes: list[_Change]) -> list[_Change]:
+        """Returns `changes` without the updates that change nothing. The comparison reveals the
+        stored content, so it is a read. Records that the caller may not read count as changed."""
+        updates = [change for change in changes if change.may_be_unchanged]
         if not updates:
-            return
+            return changes
         outcomes = await self._context.read_stored([(update.record, None) for update in updates])
-        unchanged = {
-            update.step.entry.index: _written_result(
-                replace(update, version=stored.entry.version), stored.entry.timestamp_ms
-            )
-            for update, stored in zip(updates, outcomes, strict=True)
-            if isinstance(stored, Opened)
-            and (stored.content, stored.entry.version) == (update.content, update.version - 1)
-        }
+        unchanged: dict[int, StepResult] = {}
+        for update, stored in zip(updates, outcomes, strict=True):
+            if not isinstance(stored, Opened):
+                continue
+            is_previous_version = stored.entry.version == update.version - 1
+            if is_previous_version and stored.content == update.content:
+                as_stored = replace(update, version=stored.entry.version)
+                result = _written_result(as_stored, stored.entry.timestamp_ms)
+                unchanged[update.step.entry.index] = result
         self._results |= unchanged
-        self.changes = [
-            change for change in self.changes if change.step.entry.index not in unchanged
-        ]
+        return [change for change in changes if change.step.entry.index not in unchanged]
 
-    async def _drop_stale_imports(self) -> None:
-        """Drops the imported changes that could undo a later one. Their status is 304."""
-        planned = tuple(self.changes)
-        for change in planned:
-            if await is_stale(self._context, change.step.entry, change.record, change.version - 1):
-                self._results[change.step.entry.index] = StepResult(
-                    change.step, 304, change.step.id
-                )
-                self.changes.remove(change)
-        if len(self.changes) < len(planned):  # What stays may refer to what is still deleted.
-            await self._context.in_thread(partial(self._check_deletions, self.changes))
+    async def _drop_stale_imports(self, changes: list[_Change]) -> list[_Change]:
+        """Returns `changes` without the imported ones that could undo a later change. Their status
+        is 304."""
+        kept = list(changes)
+        for change in changes:
+            step = change.step
+            if await is_stale(self._context, step.entry, change.record, change.version - 1):
+                self._results[step.entry.index] = StepResult(step, 304, step.id)
+                kept.remove(change)
+        if len(kept) < len(changes):  # What stays may refer to what is still deleted.
+            await self._context.in_thread(partial(self._check_deletions, kept))
+        return kept
 
-    def _drop_repeated(self) -> None:
-        """Drops the updates and deletes of a write that is stored already, because they could undo
-        later changes. Raises `FhirProblem` (422) if it would create anything now."""
+    def _drop_repeated(self, changes: list[_Change]) -> list[_Change]:
+        """Returns `changes`, or none if the write is stored already, because its updates and
+        deletes could undo later changes. Raises `FhirProblem` (422) if such a repeat would create
+        anything now."""
         if not self._is_stored:
-            return
-        if self._requests or any(change.step.action == "create" for change in self.changes):
+            return changes
+        if self._requests or any(change.step.action == "create" for change in changes):
             raise key_reused()
-        self.changes = []
+        return []
 
     @asynccontextmanager
     async def _logging_rejections(self) -> AsyncIterator[None]:
@@ -467,16 +495,16 @@ class Transaction:
         new = self._new_record(entry, chosen)
         if self._is_repeatable:
             state = decoded(self._store.chain.state)
-            for patient_id in person_of(state, chosen).merged(
-                chosen
-            ):  # The patient may have been merged since.
+            # The patient may have been merged since.
+            for patient_id in person_of(state, chosen).merged(chosen):
                 record = new if patient_id == chosen else self._new_record(entry, patient_id)
                 if queries.record(state, record) is not None:
                     return record_id(record)
         return record_id(new)
 
     def _new_record(self, entry: Entry, owner: bytes) -> bytes:
-        request, random = entry.request, self._random_for(entry, owner)
+        request = entry.request
+        random = self._random_for(entry, owner)
         if request is not None and request.new_client_id is not None:
             name = (request.type, request.new_client_id)
             return client_ids.new_record(self._store, owner, *name, random)
@@ -500,7 +528,9 @@ class Transaction:
         for reference in planned.external:
             if self._target_exists(state, reference):
                 continue
-            if reference.entry in updates and (record := self._record_of(updates[reference.entry])):
+            update = updates.get(reference.entry)
+            record = None if update is None else self._record_of(update)
+            if record:
                 self._dangling.setdefault(record, []).append(reference)
             else:
                 missing.append(reference)
@@ -513,23 +543,23 @@ class Transaction:
         if not deletions:
             return
         changed = {change.record for change in changes}
-        used = {target for change in changes for target in referenced_records(change.step.resource)}
-        author, limit = self._store.chain.owner, len(changed) + 1
+        used: set[str] = set()
+        for change in changes:
+            used.update(referenced_records(change.step.resource))
+        author = self._store.chain.owner
+        limit = len(changed) + 1
         with self._store.record_index.view(self._context.requester) as view:
             for deletion in deletions:
-                fhir_id, where = (
-                    record_id(deletion.record),
-                    deletion.step.entry.request_expression("url"),
-                )
+                fhir_id = record_id(deletion.record)
+                where = deletion.step.entry.request_expression("url")
                 stored = view.referrers(fhir_id, author, limit)
                 if fhir_id in used or not changed.issuperset(stored):
                     text = "other resources of this organization refer to the resource"
                     fix = "update or delete them first, or in the same transaction"
                     raise problem(409, "reference.in_use", text, where, code="conflict", fix=fix)
                 possible = view.referrers(owner_of(deletion.record).hex(), author, limit)
-                if other := next(
-                    (referrer for referrer in possible if referrer not in changed), None
-                ):
+                other = next((referrer for referrer in possible if referrer not in changed), None)
+                if other:
                     name = record_id(other)
                     text = f"the resource {name} has too many references to rule out this one"
                     fix = "split, update or delete that resource in the same transaction"
@@ -550,25 +580,22 @@ class Transaction:
             return False
         return not self._has_other_type(record, external.type)
 
-    def _add_changes(self, stored: StoredRecords, steps: tuple[Step, ...]) -> None:
+    def _changes_of(self, stored: StoredRecords, steps: tuple[Step, ...]) -> list[_Change]:
+        """Returns the changes that `steps` make, and adds their access requests to `_requests`."""
         state = stored.state
-        written = {
-            record: step
-            for step in steps
-            if step.action in {"create", "update"} and (record := self._record_of(step))
-        }
+        written = self._steps_by_written_record(steps)
         now_ms = self._store.chain.clock.wall_ms()
         chosen = categories(written, self._store.category_rules, stored, now_ms)
         _check_put_creates(steps)
+        changes: list[_Change] = []
         for step in steps:
             if step.resource is not None and is_ledgers(step.resource):
-                self._requests.append(
-                    (step, ledger_resources.to_access_request(self._context, step))
-                )
+                request = ledger_resources.to_access_request(self._context, step)
+                self._requests.append((step, request))
             elif step.action == "create":
                 created = self._creation(step, chosen)
                 if not self._is_repeatable or queries.record(state, created.record) is None:
-                    self.changes.append(created)
+                    changes.append(created)
             elif step.action == "keep":
                 self._patients.check_found(step)
                 if self._expects_new:
@@ -576,8 +603,17 @@ class Transaction:
             elif step.action in {"update", "delete"} and step.id is not None:
                 change = self._revision(state, step, chosen)
                 if change is not None:
-                    self.changes.append(change)
-        self.changes = [_with_copy(stored, change, chosen) for change in self.changes]
+                    changes.append(change)
+        return [_with_copy(stored, change, chosen) for change in changes]
+
+    def _steps_by_written_record(self, steps: Sequence[Step]) -> dict[bytes, Step]:
+        written: dict[bytes, Step] = {}
+        for step in steps:
+            if step.action in {"create", "update"}:
+                record = self._record_of(step)
+                if record:
+                    written[record] = step
+        return written
 
     def _check_expected_patient(self, changes: Sequence[_Change]) -> None:
         """Rejects a write for anyone but the patient whom the caller expects, if any."""
@@ -707,14 +743,15 @@ class Transaction:
         written = [change for change in changes if change.step.action != "delete"]
         with self._store.chain.snapshot() as state:
             targets = {change.record: target_of(state, change.record) for change in written}
-        item: list[IndexItem] = []
+        items: list[IndexItem] = []
         for change in written:
-            target, resource = targets[change.record], change.described or change.step.resource
+            target = targets[change.record]
+            resource = change.described or change.step.resource
             assert target is not None, "a committed record is missing from the state"
             assert resource is not None, "a written resource must have content"
             version = change.record, change.version, target.category, target.author, updated_ms
-            item.append(IndexItem(*version, resource, len(change.content)))
-        return item
+            items.append(IndexItem(*version, resource, len(change.content)))
+        return items
 
 
 def _check_put_creates(steps: Sequence[Step]) -> None:
@@ -722,7 +759,8 @@ def _check_put_creates(steps: Sequence[Step]) -> None:
     describes a patient who is already stored under another id."""
     known = []
     for step in steps:
-        request, place = step.entry.request, step.entry.request_expression
+        request = step.entry.request
+        place = step.entry.request_expression
         assert request is not None, "a validated bundle entry must have a request"
         if request.new_client_id is not None and step.action != "create":
             text = "a Patient with this patient number already exists under a different id"
@@ -739,9 +777,8 @@ def _check_identifiers(changes: Sequence[_Change]) -> None:
     """Rejects a resource with more identifiers than are indexed. It could match any identifier, so
     it would block every such condition on its type."""
     for change in changes:
-        is_large = (
-            change.content.count(b"{") > VALUES_MAX
-        )  # This spares most writes the extraction.
+        # Counting braces spares most writes the extraction.
+        is_large = change.content.count(b"{") > VALUES_MAX
         if is_large and "identifier" in extract(change.step.resource or {}).cut:
             text = "the resource has too many identifiers to index"
             fix = f"keep at most {VALUES_MAX}, or fewer if they are long or have several types"

@@ -76,7 +76,8 @@ class EntryWrites:
         return use is not None and context.store.used_keys.is_stored(use)
 
     def _key_use(self, context: Context) -> KeyUse | None:
-        key, batch = context.caller.idempotency_key, context.caller.batch
+        key = context.caller.idempotency_key
+        batch = context.caller.batch
         if key is None or not self._entries:
             return None
         use = partial(context.store.used_keys.use, context.requester.principal, key)
@@ -123,8 +124,10 @@ async def retry_lost_races[T](
 def _depends_on_lookup(entries: Sequence[Entry]) -> bool:
     """Returns whether a search, a client-assigned id or a patient number decides which records the
     bundle `entries` write. Blocking."""
+    if lookups(entries):
+        return True
     requests = (entry.request for entry in entries if entry.request)
-    return bool(lookups(entries)) or any(
+    return any(
         request.type == "Patient" or client_ids.is_client_id(request.id or "")
         for request in requests
     )

@@ -185,8 +185,9 @@ async def _store(
                 "the category key was rotated during the upload; send the Binary again",
             )
         draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
-        for action in store.used_keys.actions(use) if use else ():
-            draft.builder.add(action)
+        if use:
+            for action in store.used_keys.actions(use):
+                draft.builder.add(action)
 
     store, caller = context.store, context.caller.requester.principal
     described: Resource = {"contentType": media_type, **rest}

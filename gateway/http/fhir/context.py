@@ -179,7 +179,8 @@ def as_handler(
 
     async def respond(call: Call) -> web.StreamResponse:
         check(call.request)
-        store, prefer = call.request.app[RESOURCES], prefer_of(call.request)
+        store = call.request.app[RESOURCES]
+        prefer = prefer_of(call.request)
         caller = _caller_of(call, prefer)
         if caller.is_service and not is_export:
             check_purpose(call, caller.requester)
@@ -193,14 +194,16 @@ def as_handler(
             caller = await _with_user(store, caller, call.request.headers.getall(USER_HEADER))
         context = RequestContext(call, Repository(store, caller), prefer)
         result = await work(context)
-        response = (
-            raw_response(await context.in_thread(partial(canonical, result)))
-            if isinstance(result, dict)
-            else result
-        )
+        response: web.StreamResponse
+        if isinstance(result, dict):
+            encoded = await context.in_thread(partial(canonical, result))
+            response = raw_response(encoded)
+        else:
+            response = result
         if not response.prepared:
             response.headers.update(context.warning_header)
-        if isinstance(response, web.Response) and isinstance(body := response.body, bytes):
+        if isinstance(response, web.Response) and isinstance(response.body, bytes):
+            body = response.body
             response.headers["Vary"] = "Accept-Encoding"
             if len(body) >= GZIP_BYTES_MIN and accepts_gzip(call.request):
                 response.body = await context.in_thread(lambda: compressed(body))

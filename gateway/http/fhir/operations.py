@@ -130,7 +130,9 @@ def _mode(context: RequestContext) -> str:
 def _from_parameters(parameters: Resource, mode: str) -> tuple[Resource, str]:
     found: Value = None
     members = parameters.get("parameter")
-    for index, parameter in enumerate(members if isinstance(members, list) else []):
+    if not isinstance(members, list):
+        members = []
+    for index, parameter in enumerate(members):
         match parameter:
             case {"name": "resource", "resource": inner}:
                 found = inner

@@ -146,11 +146,11 @@ class _Run:
                 changes = ChangesSince(state, self._chain, job.requester, job.since_ms)
                 if changes.need_full_export():
                     job.notices.append(FULL_EXPORT_NEEDED)
-            # An unchanged record may refer to a Practitioner or Location that has changed.
-            for owner in self._organizations if job.since_ms is not None else ():
-                for record, entry in RECORD.scan(state, owner):
-                    if entry.version > 1 and entry.timestamp_ms > self._since_ms:
-                        self._shared.add(record)
+                # An unchanged record may refer to a Practitioner or Location that has changed.
+                for owner in self._organizations:
+                    for record, entry in RECORD.scan(state, owner):
+                        if entry.version > 1 and entry.timestamp_ms > self._since_ms:
+                            self._shared.add(record)
 
     def _next_batch(self, permissions: Permissions) -> list[tuple[ReadPlan, int]]:
         batch: list[tuple[ReadPlan, int]] = []

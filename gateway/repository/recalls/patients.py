@@ -87,7 +87,8 @@ async def affected_patients(
     page, records = people[:limit], list[bytes]()
     for person in page:
         allowed = [match.record for match in person.matches if context.caller.may("rs", match.type)]
-        records += [*allowed, *person.patients] if allowed and not person.is_withheld else ()
+        if allowed and not person.is_withheld:
+            records += [*allowed, *person.patients]
     opened = await open_and_index(context, list(dict.fromkeys(records)))
 
     def build() -> AffectedPatients:
