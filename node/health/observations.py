@@ -74,7 +74,7 @@ class Observations:
             place: self._lagging.get(place, now_s) for place in heights.items() if place[1] < tip
         }
         found = (StuckConsumer(*place, now_s - since_s) for place, since_s in self._lagging.items())
-        return max(found, key=lambda lag: (lag.for_s, -lag.height), default=None)
+        return max(found, key=lambda stuck: (stuck.for_s, -stuck.height), default=None)
 
     def idle_s(self, now_s: float) -> float:
         """Returns the seconds since the last committed block."""

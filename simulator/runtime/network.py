@@ -134,7 +134,7 @@ class Endpoint:
 
 @dataclass(slots=True, eq=False)
 class _Connection:
-    one: Endpoint
+    dialer: Endpoint
     other: Endpoint
     since_s: float
     versions: dict[str, int]
@@ -146,7 +146,7 @@ class _Connection:
 
     def end_of(self, endpoint: Endpoint) -> Endpoint:
         """Returns the other end of this connection, seen from `endpoint`."""
-        return self.other if endpoint is self.one else self.one
+        return self.other if endpoint is self.dialer else self.dialer
 
 
 @dataclass(slots=True)
@@ -328,7 +328,7 @@ class Network:
         if not connection.is_open:
             return
         connection.is_open = False
-        dialer, other = connection.one, connection.other
+        dialer, other = connection.dialer, connection.other
         for endpoint, peer in ((dialer, other), (other, dialer)):
             del endpoint.links[peer.member]
             for is_bulk in (False, True):
@@ -430,7 +430,7 @@ class Network:
         in_order: bool = True,
     ) -> None:
         conditions, loop = self.conditions, self._loop
-        source, target = connection.one, connection.other
+        source, target = connection.dialer, connection.other
         if target.name != frame.target:
             source, target = target, source
         slowness = max(source.slowness, target.slowness)
