@@ -66,7 +66,10 @@ def message_failed(error: Exception, metrics: Metrics) -> None:
 def transaction_failed(error: Exception, metrics: Metrics) -> InvalidMessage:
     """Logs and counts an unexpected error from checking or executing transactions, and returns the
     error for their senders. A machine fault, such as a full disk, is re-raised instead."""
-    for cause in error.errors.values() if isinstance(error, ExecutionFailed) else (error,):
+    causes = [error]
+    if isinstance(error, ExecutionFailed):
+        causes = list(error.errors.values())
+    for cause in causes:
         if is_local(cause):
             raise cause
         metrics.transaction_failures.inc()

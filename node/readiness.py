@@ -214,8 +214,9 @@ class Health:
         self._metrics.height.set(header.height)
         self._metrics.block_time.set(header.timestamp_ms / 1_000)
         self._metrics.state_entries.set(self._store.state_entries())
-        for name, height in ({} if self.gateway is None else self.gateway.heights()).items():
-            self._metrics.consumer_lag.labels(name).set(max(0, header.height - height))
+        if self.gateway is not None:
+            for name, height in self.gateway.heights().items():
+                self._metrics.consumer_lag.labels(name).set(max(0, header.height - height))
         for warning in warnings:
             if warning not in self._warned:
                 _LOG.warning("%s; %s", warning.cause, warning.fix, extra={"code": warning.code})

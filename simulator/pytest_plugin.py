@@ -69,7 +69,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
     """Makes the fixture's async tests synchronous so that asyncio plugins leave them alone."""
     items = yield
-    for item in items if isinstance(items, list) else [items]:
+    collected = items if isinstance(items, list) else [items]
+    for item in collected:
         is_ours = isinstance(item, pytest.Function) and FIXTURE in item.fixturenames
         if is_ours and inspect.iscoroutinefunction(item.obj):
             item.obj = _driven(item.obj)

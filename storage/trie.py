@@ -267,7 +267,10 @@ def _fit_in_bucket(nodes: list[Node]) -> bool:
     for node in nodes:
         if isinstance(node, Branch):
             return False
-        size += len(node) if isinstance(node, bytes) else node % _KINDS * PAIR_BYTES
+        if isinstance(node, bytes):
+            size += len(node)
+        else:
+            size += node % _KINDS * PAIR_BYTES
         if size > BUCKET_BYTES_MAX:
             return False
     return True

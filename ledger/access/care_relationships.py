@@ -168,7 +168,9 @@ def _consents(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[Cons
     """Yields the patient's consents that name `actor` or their organization."""
     for grantee in (actor.principal, _own(actor)):
         listed = ACTIVE_CONSENTS.get(state, patient, grantee)
-        for consent in listed.consents if listed is not None else ():
+        if listed is None:
+            continue
+        for consent in listed.consents:
             entry = CONSENT.get(state, consent)
             assert entry is not None, "an indexed consent is missing from the state"
             yield entry

@@ -137,10 +137,10 @@ def _check_not_denied(
     owner = owner_of(action.consent)
     for patient, denied in product(person_of(state, owner).covering(owner), grantees):
         permission = _translated(state, entry, owner, patient)
-        for listed in listed_consents(state, patient, denied).values():
-            if listed.is_own_denial and (
-                _covers(listed, permission, now_ms)
-                or (action.standing and _overlap(patient, listed, permission, now_ms))
+        for existing in listed_consents(state, patient, denied).values():
+            if existing.is_own_denial and (
+                _covers(existing, permission, now_ms)
+                or (action.standing and _overlap(patient, existing, permission, now_ms))
             ):
                 raise Rejected("proxy.patient_denied", "consent")
 
@@ -189,8 +189,11 @@ def listed_consents(
     state: EntryReader, patient: bytes, grantee: bytes
 ) -> dict[bytes, ConsentEntry]:
     """Returns, by id, the patient's unrevoked consents for `grantee`. Some may have expired."""
-    listed, found = ACTIVE_CONSENTS.get(state, patient, grantee), {}
-    for consent_id in () if listed is None else listed.consents:
+    listed = ACTIVE_CONSENTS.get(state, patient, grantee)
+    if listed is None:
+        return {}
+    found = {}
+    for consent_id in listed.consents:
         entry = CONSENT.get(state, consent_id)
         assert entry is not None, "an indexed consent is missing from the state"
         found[consent_id] = entry

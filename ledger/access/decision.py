@@ -353,7 +353,9 @@ def applicable_consents(
         grantees.append((organization_owner(actor.organization), False))
     for patient, (grantee, clinician) in product(person.covering(target.patient), grantees):
         listed = ACTIVE_CONSENTS.get(state, patient, grantee)
-        for consent in listed.consents if listed is not None else ():
+        if listed is None:
+            continue
+        for consent in listed.consents:
             entry = CONSENT.get(state, consent)
             assert entry is not None, "an indexed consent is missing from the state"
             applies = entry.effect == "deny" or _has_authority(

@@ -143,7 +143,10 @@ def _check_responsible(request: Request, kind: ChangeKind, named: tuple[bytes, .
     # Once their hospital has separated two patients, other hospitals can move what they wrote.
     is_move = kind == "separation" and persons.are_separated(state, *named)
     if not (is_move and treats_patients(state, request.member)):
-        for patient in named[:1] if kind == "join" else named:
+        hospital_patients = named
+        if kind == "join":
+            hospital_patients = named[:1]
+        for patient in hospital_patients:
             check_hospital(state, request.principal, patient)
     return False
 

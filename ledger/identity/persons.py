@@ -43,7 +43,9 @@ def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> N
     ):
         raise Rejected("patient.joined", "into")
     # The card would come to govern the other id, whose own keys have not signed the join.
-    gained = () if all(joins) or not any(joins) else other.ids if joins[0] else source.ids
+    gained: tuple[bytes, ...] = ()
+    if any(joins) and not all(joins):
+        gained = other.ids if joins[0] else source.ids
     if any(has_keys(state, gained_id) for gained_id in gained):
         raise Rejected("patient.joined", "change" if joins[0] else "into")
     _check_size(source, other, gained)
@@ -172,10 +174,13 @@ def separate(request: Request, change: bytes, entry: IdentityChangeEntry) -> lis
     merged, the duplicate leaves with the ids that were merged into it. Returns the identity change
     of the merge that this undoes, if there is one."""
     patient, other = entry.patients[:2]
-    person, undone = person_of(request.state, patient), []
+    person = person_of(request.state, patient)
+    undone = []
     for unlinked_id in (patient, other):
         end_epochs(request, unlinked_id, ())
-        for link in person.links(unlinked_id, "replaced-by") if other in person.ids else ():
+        if other not in person.ids:
+            continue
+        for link in person.links(unlinked_id, "replaced-by"):
             remove_link(request, unlinked_id, link.other)
             undone.append(link.change)
     add_link(request, patient, _new_link(request, change, entry, "separated"))

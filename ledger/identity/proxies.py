@@ -186,9 +186,12 @@ def bind_permission(
 
 def _permissions(request: Request, patient: bytes, proxy: bytes) -> dict[bytes, ConsentEntry]:
     """Returns, by id, the permissions that a proxy has given and that have not ended."""
-    listed, found = PROXY_PERMISSIONS.get(request.state, patient, proxy), {}
+    listed = PROXY_PERMISSIONS.get(request.state, patient, proxy)
+    if listed is None:
+        return {}
     now_ms = request.block.timestamp_ms
-    for consent in () if listed is None else listed.consents:
+    found = {}
+    for consent in listed.consents:
         entry = CONSENT.get(request.state, consent)
         assert entry is not None, "an indexed consent is missing from the state"
         if entry.revoked_ms is None and now_ms < entry.remaining(now_ms).end_ms:

@@ -122,8 +122,11 @@ def _check_patient(request: Request, action: ErasureRequest) -> Mandate | None:
         )
         for record in action.records
     ]
+    if not affected:
+        named = () if action.category is None else (action.category,)
+        affected = [named]
     mandate = None
-    for categories in affected or [() if action.category is None else (action.category,)]:
+    for categories in affected:
         mandate = require_patient(request, patient, "erasure", categories, "erasure")
     # A category can contain any author's records, so provisional keys erase only named records.
     targets = [target_of(state, record) for record in action.records]

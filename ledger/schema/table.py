@@ -118,7 +118,8 @@ class Table[E, *Parts](Codec[E]):
         Only ids greater than `after` are included.
         """
         base = self.prefix + owner if len(self.parts) > 1 else self.prefix
-        for key, raw in state.scan(self.prefix + owner, base + after if after else b""):
+        after_key = base + after if after else b""
+        for key, raw in state.scan(self.prefix + owner, after_key):
             yield key[len(base) :], self.decode(raw)
 
     def page(

@@ -101,8 +101,10 @@ def export_frames(
             entries, size = [], 0
         entries.append((key, value))
         size += len(key) + len(value)
-    for page in (tuple(entries), ()) if entries else ((),):
-        yield msgpack.packb(_PAGE.encode(StatePage(page)))
+    if entries:
+        yield msgpack.packb(_PAGE.encode(StatePage(tuple(entries))))
+    # An empty page marks the end of the state.
+    yield msgpack.packb(_PAGE.encode(StatePage(())))
 
 
 class ChainReader:

@@ -305,7 +305,8 @@ class Engine:
 
     def usage(self, peers: int) -> tuple[Usage, ...]:
         """Returns the usage and limit of each consensus queue, given the number of `peers`."""
-        share, pairs = PACKET_BYTES_MEMBER_MAX, EVIDENCE_AUTHOR_MAX
+        share = PACKET_BYTES_MEMBER_MAX
+        pairs = EVIDENCE_AUTHOR_MAX
         return (
             Usage("results", Producer.NODE, len(self._inputs), OWN_INPUTS_MAX, OWN_INPUTS_MAX),
             Usage("packets", Producer.MEMBERS, self._packets.size, share, share * peers),
@@ -343,9 +344,11 @@ class Engine:
             async with asyncio.TaskGroup() as tasks:
                 await self._perform(self.replica.start(self._clock.monotonic_s()), tasks)
                 while True:
-                    if effects := await self._next_effects(tasks):
+                    effects = await self._next_effects(tasks)
+                    if effects:
                         await self._perform(effects, tasks)
-                    if effects := self._start_due_work(tasks):
+                    effects = self._start_due_work(tasks)
+                    if effects:
                         await self._perform(effects, tasks)
                     if self._flush_s <= self._clock.monotonic_s():
                         await self._workers.run(self._flush)
@@ -358,11 +361,16 @@ class Engine:
         while True:
             replica_deadline = self.replica.deadline
             assert replica_deadline is not None, "the replica has not started"
-            deadline, now = min(replica_deadline, self._flush_s), self._clock.monotonic_s()
-            self._due_s = min(self._due_s, now) if deadline <= now else math.inf
-            if now < self._due_s + TIMER_DELAY_S_MAX and (item := self._next_input()) is not None:
-                return await self._step(item, tasks)
-            if deadline <= now:
+            deadline = min(replica_deadline, self._flush_s)
+            now = self._clock.monotonic_s()
+            is_due = deadline <= now
+            self._due_s = min(self._due_s, now) if is_due else math.inf
+            # Queued inputs go before a timer that is due, but may delay it only for so long.
+            if now < self._due_s + TIMER_DELAY_S_MAX:
+                item = self._next_input()
+                if item is not None:
+                    return await self._step(item, tasks)
+            if is_due:
                 self._due_s = math.inf
                 return self.replica.on_timeout(now)
             await self._wait(deadline, now)
@@ -384,10 +392,8 @@ class Engine:
         """Sets the timer that wakes the engine. It is left unchanged when an input postpones the
         deadline, because an occasional early wake-up is cheaper than resetting it every time."""
         self._cancel_timer()
-        self._timer = (
-            deadline,
-            asyncio.get_running_loop().call_later(deadline - now, self._on_timer),
-        )
+        handle = asyncio.get_running_loop().call_later(deadline - now, self._on_timer)
+        self._timer = (deadline, handle)
 
     def _on_timer(self) -> None:
         self._timer = None
@@ -428,16 +434,18 @@ class Engine:
                 assert_never(item)
 
     async def _on_packet(self, item: PacketReceived) -> list[Effect]:
-        packet, validators = item.packet, self.tip.validators
-        sender, height = packet.signed.sender, packet.signed.message.height
+        packet = item.packet
+        sender = packet.signed.sender
         message = packet.signed.message
-        if isinstance(message, Status) and message.tip and message.tip.block_hash != self.tip.hash:
-            await self._host.compare_history(item.member, message.tip)
+        validators = self.tip.validators
+        peer_tip = message.tip if isinstance(message, Status) else None
+        if peer_tip and peer_tip.block_hash != self.tip.hash:
+            await self._host.compare_history(item.member, peer_tip)
         if sender not in validators or self.is_before_checkpoint:
             return self._receive_unverified(item)
         # At these heights every sender knows the validator set and must verify what it relays, so a
         # peer that relays a bad signature is as much at fault as its author.
-        is_known = self._validators_since <= height <= self.replica.height
+        is_known = self._validators_since <= message.height <= self.replica.height
         inline = checks(packet) <= INLINE_CHECKS_MAX
         try:
             if inline:
@@ -451,7 +459,7 @@ class Engine:
                 return self._receive_unverified(item)
             self._host.penalize(item.member, error.code)
             return []
-        proof = proof_of(packet.signed.message, self.replica.height)
+        proof = proof_of(message, self.replica.height)
         if proof is not None and not await self._is_valid_certificate(proof, sender, inline=inline):
             return []
         return self._deliver(item, is_known=is_known)
@@ -480,16 +488,21 @@ class Engine:
             self._host.penalize(source, error.code)
 
     def _deliver(self, item: PacketReceived, *, is_known: bool) -> list[Effect]:
-        packet, sender, now = item.packet, item.packet.signed.sender, self._clock.monotonic_s()
-        if (found := self.evidence.observe(packet.signed)) is not None:
-            self._host.record_evidence(found)
-        if sender == item.member and isinstance(packet.signed.message, Status):
-            self._relay.heard(sender, packet.signed.message.heard)
+        """Relays an authenticated packet if its height's validators are known, and passes it to
+        the replica."""
+        signed = item.packet.signed
+        now = self._clock.monotonic_s()
+        is_direct = signed.sender == item.member
+        evidence = self.evidence.observe(signed)
+        if evidence is not None:
+            self._host.record_evidence(evidence)
+        if is_direct and isinstance(signed.message, Status):
+            self._relay.heard(signed.sender, signed.message.heard)
         if is_known:
-            for target in self._relay.targets(sender, item.member, packet.signed.signature, now):
+            for target in self._relay.targets(signed.sender, item.member, signed.signature, now):
                 self._host.send(target, item.raw)
         # TLS guarantees that a message from its author is recent; a relayed one may be a replay.
-        return self.replica.receive(packet, now, direct=sender == item.member)
+        return self.replica.receive(item.packet, now, direct=is_direct)
 
     def _receive_unverified(self, item: PacketReceived) -> list[Effect]:
         """Passes the replica a packet whose signatures could not be verified, for example because
@@ -527,7 +540,8 @@ class Engine:
             except InvalidMessage as error:
                 self._refuse(item.source, error)
                 return
-            await self._commit(await self._replay(block, certificate), certificate, tasks)
+            executed = await self._replay(block, certificate)
+            await self._commit(executed, certificate, tasks)
 
     async def _replay(self, block: Block, certificate: Certificate) -> Executed:
         """Executes a block that a quorum has decided, even if this node found it invalid as a
@@ -580,7 +594,8 @@ class Engine:
                 case Validate(block=block, fresh=fresh):
                     tasks.create_task(self._validate(block, fresh=fresh))
                 case Finalize(block=block, certificate=certificate):
-                    await self._commit(await self._replay(block, certificate), certificate, tasks)
+                    executed = await self._replay(block, certificate)
+                    await self._commit(executed, certificate, tasks)
                 case FetchBlock(block_hash=block_hash):
                     tasks.create_task(self._fetch(block_hash))
                 case CatchUp(certificate=certificate, source=source):
@@ -620,7 +635,8 @@ class Engine:
         if self._votes.lost:
             # An abstaining replica persists nothing, so the abstention must be over.
             self._votes.renew()
-        if (accepted := effect.record.accepted) is not None:
+        accepted = effect.record.accepted
+        if accepted is not None:
             self._host.sync_attachments(self._executed.get(accepted.block_hash))
         if self._is_switching:
             self._votes.add_switch_votes(voted_blocks(effect.record, self.tip.header.height + 1))
@@ -666,24 +682,29 @@ class Engine:
         effects = self.replica.adopt(self.tip, now)
         self._host.adopted()
         await self._perform(effects, tasks)
-        await self._perform(self.replica.set_work(self._host.has_work(), now), tasks)
+        effects = self.replica.set_work(self._host.has_work(), now)
+        await self._perform(effects, tasks)
 
     def _start_due_work(self, tasks: asyncio.TaskGroup) -> list[Effect]:
         """Tells the replica if the primary seems to be censoring transactions, and returns the
         resulting effects. Also starts building a proposal if one is due."""
         now = self._clock.monotonic_s()
         suspect = self._host.suspects(now)
-        effects = self.replica.suspect_primary(suspect, now) if suspect is not None else []
+        effects: list[Effect] = []
+        if suspect is not None:
+            effects = self.replica.suspect_primary(suspect, now)
         due = self.replica.proposal_due
         if due is None or self.is_before_checkpoint or self._building == (due.height, due.view):
             return effects
-        if (due.empty_allowed or self._host.has_work()) and self._host.trusts_clock():
+        has_proposal = due.empty_allowed or self._host.has_work()
+        if has_proposal and self._host.trusts_clock():
             self._building = (due.height, due.view)
             tasks.create_task(self._build(empty_allowed=due.empty_allowed))
         return effects
 
     async def _build(self, *, empty_allowed: bool) -> None:
-        self.offer(BlockBuilt(await self._host.build(empty_allowed=empty_allowed)))
+        executed = await self._host.build(empty_allowed=empty_allowed)
+        self.offer(BlockBuilt(executed))
 
     def _remember(self, executed: Executed) -> None:
         # If the tip moved during execution, the staged state is stale.
@@ -702,4 +723,6 @@ def _cost_bytes(item: PacketReceived) -> int:
 def _validators_since(tip: Tip) -> int:
     """Returns the lowest height at which the current validator set is known to apply."""
     header = tip.header
-    return header.height + (header.validators_hash != header.next_validators_hash)
+    if header.validators_hash != header.next_validators_hash:
+        return header.height + 1
+    return header.height

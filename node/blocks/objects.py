@@ -151,7 +151,8 @@ class ObjectMover:
                 self._retry_awaited()
                 self._check_unnamed()
             random.shuffle(waiting)  # An upload that always fails must not hold up the others.
-            for digest in self._until_closed(waiting if may_move else ()):
+            movable = waiting if may_move else []
+            for digest in self._until_closed(movable):
                 self._move(digest)
                 self.backlog -= 1
                 self._delete_erased()

@@ -37,18 +37,17 @@ class ReceiptWriter:
             return None
         height, index = position
         proven = self._proven(height)
-        return RECEIPT.encode(
-            Receipt(
-                proven.block.transactions[index],
-                proven.results[index],
-                proven.transactions.sides(index),
-                proven.transactions.path(index),
-                proven.outcomes.path(index),
-                proven.block.header,
-                proven.certificate,
-                self._store.lineage_steps(height),
-            )
+        receipt = Receipt(
+            proven.block.transactions[index],
+            proven.results[index],
+            proven.transactions.sides(index),
+            proven.transactions.path(index),
+            proven.outcomes.path(index),
+            proven.block.header,
+            proven.certificate,
+            self._store.lineage_steps(height),
         )
+        return RECEIPT.encode(receipt)
 
 
 def _read_block(store: Store, height: int) -> _Proven:

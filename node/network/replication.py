@@ -394,8 +394,9 @@ class Replication:
     async def run(self) -> None:
         """Fetches attachments until canceled."""
         async with asyncio.TaskGroup() as tasks:
-            for _ in range(OBJECT_SERVERS if self._objects else 0):
-                tasks.create_task(self._serve_objects())
+            if self._objects:
+                for _ in range(OBJECT_SERVERS):
+                    tasks.create_task(self._serve_objects())
             while True:
                 self._woken.clear()
                 await self._read_list()

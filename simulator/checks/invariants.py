@@ -498,7 +498,9 @@ class AttachmentsStored(Invariant):
             return
         self._checked.add(vote)
         block = machine.process.node.engine.replica.block(record.accepted.block_hash)
-        for transaction in map(_transaction, block.transactions if block is not None else ()):
+        if block is None:
+            return
+        for transaction in map(_transaction, block.transactions):
             for ref in transaction.attachments:
                 if machine.index.pairs.get(keyspace.ATTACHMENT + ref.hash) is None:
                     description = (
@@ -524,7 +526,9 @@ class AttachmentsStored(Invariant):
         waiting = {
             attachment.hash for attachment in machine.process.node.parts.attachments.pending()
         }
-        for height in heights if waiting else ():
+        if not waiting:
+            return
+        for height in heights:
             block, results = reader.block(height), reader.results(height)
             if block is None or results is None:
                 continue

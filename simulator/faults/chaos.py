@@ -259,9 +259,11 @@ class Chaos:
     def _shift_clocks(self) -> None:
         """Shifts one clock, or all clocks as if their shared time source were wrong."""
         offset_ms = self._rng.choice((-3_600_000, -20_000, -3_000, 3_000, 20_000, 3_600_000))
-        chosen = self._rng.choice(self._simulation.names)
+        shifted = [self._rng.choice(self._simulation.names)]
         follows_wrong_source = self._rng.random() < 0.25
-        for name in self._simulation.names if follows_wrong_source else [chosen]:
+        if follows_wrong_source:
+            shifted = list(self._simulation.names)
+        for name in shifted:
             self._simulation.shift_clock(name, offset_ms)
 
     def _break_disk(self) -> None:

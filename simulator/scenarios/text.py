@@ -26,9 +26,10 @@ def to_toml(scenario: Scenario, comment: str = "") -> str:
         f"title = {_value(scenario.title)}",
         f"seed = {scenario.seed}",
         f"nodes = {scenario.nodes}",
-        *([f"standbys = {scenario.standbys}"] if scenario.standbys else []),
-        f"seconds = {_value(scenario.seconds)}",
     ]
+    if scenario.standbys:
+        lines.append(f"standbys = {scenario.standbys}")
+    lines.append(f"seconds = {_value(scenario.seconds)}")
     timing = {
         "timeout_base_ms": (scenario.timeout_base_ms, TIMEOUT_BASE_MS),
         "timeout_ms_max": (scenario.timeout_ms_max, TIMEOUT_MS_MAX),

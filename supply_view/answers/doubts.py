@@ -213,7 +213,8 @@ def _sources(walk: Walk, name: str) -> list[str]:
         more = list(snapshot.sums(Children(source)))
         contents = snapshot.sums(Contents(source))
         more.extend(graded.lot for graded in contents if graded.grade not in ITEMS)
-        for made in snapshot.row_keys(MadeBy, source if item is None else item.lot):
+        lot = source if item is None else item.lot
+        for made in snapshot.row_keys(MadeBy, lot):
             for event in walk.events(snapshot.numbers(OfJob(made.job))):
                 more.extend(event.items)
                 more.extend(quantity.lot for quantity in event.quantities)

@@ -151,7 +151,8 @@ def _check_free(run: Run, name: str) -> None:
     is_sale = run.event.step in {"ship", "export"}
     if is_sale and run.event.is_unsellable:
         return
-    for hold in holds if is_sale else barring:
+    violated = holds if is_sale else barring
+    for hold in violated:
         run.finding(CODES[hold.kind], name, blames=_blames(run, hold))
     goods = run.goods(name, item)
     if not barring and any(graded.grade in BARRED for graded in goods):

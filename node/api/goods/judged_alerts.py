@@ -83,7 +83,9 @@ def _captured_at(store: Store, height: int) -> list[Captured]:
     with store.snapshot() as state:
         for index, (raw, result) in enumerate(zip(block.transactions, results or (), strict=True)):
             body = BODY.decode(SIGNED.decode(raw).body)
-            for encoded in body.actions if result.ok else ():
+            if not result.ok:
+                continue
+            for encoded in body.actions:
                 if kind_of(encoded) is not SupplyCapture:
                     continue
                 action = decode_action(encoded, "actions")

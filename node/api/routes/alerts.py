@@ -160,7 +160,8 @@ def alerts_of(
                 yield from _contained(partial(_patient_alerts, body, index, timestamp_ms, state))
     goods = [index for index, kind in found.items() if kind in GOODS]
     # The result of a rejected transaction refers to one action, so examine them together.
-    for part in [[index] for index in goods] if result.ok else [goods]:
+    parts = [[index] for index in goods] if result.ok else [goods]
+    for part in parts:
         if part:
             yield from _contained(partial(_goods_alerts, body, part, result, state))
 

@@ -142,8 +142,11 @@ def _resources(route: Route) -> tuple[web.AbstractResource, ...]:
     respond = endpoint(route)
     handler = counted(route, lambda request: request.app[_HANDLE_ERRORS](request, respond))
     router = web.UrlDispatcher()
+    methods: list[str] = [route.method]
+    if route.head:
+        methods.append("HEAD")
     for pattern in (route.pattern, *route.aliases):
-        for method in (route.method, "HEAD") if route.head else (route.method,):
+        for method in methods:
             router.add_route(method, pattern, handler)
     return tuple(router.resources())
 

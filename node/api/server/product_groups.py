@@ -31,7 +31,8 @@ class ProductGroups:
         """Reads each new block's keys while the store still remembers them, until canceled.
         Otherwise, most lookups on a busy network would read every product again."""
         tip = self._store.tip()
-        async for height in backend.heights(tip.header.height if tip else 0):
+        tip_height = tip.header.height if tip else 0
+        async for height in backend.heights(tip_height):
             if self._height is not None and height > self._height:
                 await backend.in_thread(self._update)
 
