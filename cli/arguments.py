@@ -130,12 +130,13 @@ def proof_file[R](command: Callable[..., R]) -> Callable[..., R]:
         if members is None and genesis is None and directory is not None:
             members = Directory(directory).members()
         known = None if members is None else members.checkpoint
-        for recovery in () if known is None else known.recoveries:
-            print_progress(
-                f"The checkpoint relies on the recovery statement {recovery.header.height}:"
-                f"{recovery.header.hash.hex()}, which needs only half of the validators. Confirm "
-                "it with the other members."
-            )
+        if known is not None:
+            for recovery in known.recoveries:
+                print_progress(
+                    f"The checkpoint relies on the recovery statement {recovery.header.height}:"
+                    f"{recovery.header.hash.hex()}, which needs only half of the validators. "
+                    "Confirm it with the other members."
+                )
         if history is not None and known is None:
             fix = "pass the --checkpoint for which the history proof was made"
             raise InvalidArgument("--history needs a checkpoint", fix=fix)

@@ -557,17 +557,23 @@ class TransactionBuilder:
         """
         if record is None:
             sender = self.sender
-            record = new_record_id(key.name.owner, self.random(16), sender.author, sender.principal)
-        content_id = content_id_of(key, self.network.chain_id, record, 1)
+            random_part = self.random(16)
+            record = new_record_id(key.name.owner, random_part, sender.author, sender.principal)
+        version = 1
+        content_id = content_id_of(key, self.network.chain_id, record, version)
         sealed = self._encrypt(content, content_id, key, label_of(content))
         digest = self._attach(sealed.attachment)
-        self._references[record, 1] = sealed.reference
-        name = key.name
-        self._actions.append(
-            RecordPut(
-                record, name.category, name.epoch, digest, sealed.key_commitment, self.actor, files
-            )
+        self._references[record, version] = sealed.reference
+        action = RecordPut(
+            record=record,
+            category=key.name.category,
+            epoch=key.name.epoch,
+            ciphertext=digest,
+            key_commitment=sealed.key_commitment,
+            actor=self.actor,
+            files=files,
         )
+        self._actions.append(action)
         return record
 
     def put_source(
@@ -691,17 +697,16 @@ class TransactionBuilder:
         override both arguments."""
         assert self._actions, "a transaction needs at least one action"
         actions = tuple(ACTION.encode(action) for action in self._actions)
+        # An approval that was signed elsewhere covers its own nonce and expiry, so those win.
+        nonce = self.nonce or nonce or self.random(NONCE_BYTES)
+        valid_until_ms = self._valid_until_ms or valid_until_ms
+        attached = (AttachmentRef(digest, len(raw)) for digest, raw in self._attachments.items())
+        uploaded = (AttachmentRef(digest, size) for digest, size in self._uploaded.items())
         transaction = Transaction(
-            self.sender.principal,
-            self.nonce or nonce or self.random(NONCE_BYTES),
-            self._valid_until_ms or valid_until_ms,
-            actions,
-            (
-                *(AttachmentRef(digest, len(raw)) for digest, raw in self._attachments.items()),
-                *(AttachmentRef(digest, size) for digest, size in self._uploaded.items()),
-            ),
+            self.sender.principal, nonce, valid_until_ms, actions, (*attached, *uploaded)
         )
-        genesis_hash, approvals = self.network.genesis_hash, tuple(self._approvals)
+        genesis_hash = self.network.genesis_hash
+        approvals = tuple(self._approvals)
         for principal, key in self._approvers.items():
             covered = approval_payload(genesis_hash, BODY.encode(transaction))
             approvals += (Approval(principal, key.public, key.sign_raw(covered)),)

@@ -186,7 +186,8 @@ def _check(value: object, depth: int, *, strings: bool) -> None:
     if depth > DEPTH_MAX:
         raise _Fault("json.too_deep", f"the JSON is over {DEPTH_MAX} levels deep")
     if isinstance(value, (dict, list)):
-        for step, member in value.items() if isinstance(value, dict) else enumerate(value):
+        members = value.items() if isinstance(value, dict) else enumerate(value)
+        for step, member in members:
             try:
                 if strings and isinstance(step, str) and not step.isascii():
                     _check(step, depth, strings=strings)

@@ -42,6 +42,7 @@ def _labels(value: Value) -> Iterator[tuple[str, Value]]:
         if "confidentiality" in value:  # Composition has this code instead of a Coding.
             yield "", value["confidentiality"]
     if isinstance(value, dict | list):
-        for inner in value.values() if isinstance(value, dict) else value:
+        children = value.values() if isinstance(value, dict) else value
+        for inner in children:
             if isinstance(inner, dict | list):
                 yield from _labels(inner)

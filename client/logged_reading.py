@@ -53,27 +53,35 @@ async def is_logged(api: Client, reader: bytes, listed: ListedRecord) -> bool:
 
     Even the author's reads are logged, because the patient may have denied the author access.
     """
-    if listed.entry.content is None or owner_of(listed.id) == reader:
+    if listed.entry.content is None:
         return False
-    return owner_of(listed.id) not in map(organization_owner, await api.organizations())
+    owner = owner_of(listed.id)
+    if owner == reader:
+        return False
+    organizations = map(organization_owner, await api.organizations())
+    return owner not in organizations
 
 
 async def log_access(
     api: Client, builder: TransactionBuilder, record: bytes, actor: bytes, purpose: Purpose
 ) -> str:
     """Commits the log entry for a read, and returns a description of it. Raises `AccessDenied`."""
-    found = await api.get(endpoints.RECORD_DECISION, record, actor=actor, purpose=purpose)
-    if not found.permit or found.basis is None:
-        against = [
-            consent.consent.hex() for consent in found.considered if consent.effect == "deny"
+    decision = await api.get(endpoints.RECORD_DECISION, record, actor=actor, purpose=purpose)
+    if not decision.permit or decision.basis is None:
+        denials = [
+            considered.consent.hex()
+            for considered in decision.considered
+            if considered.effect == "deny"
         ]
-        named = f" Denied by consent {', '.join(against)}." if against else ""
-        raise AccessDenied(record, f"{found.explanation}{named}")
-    builder.log_access(
-        AccessClaim(owner_of(record), actor, purpose, found.basis, found.cited, records=(record,))
-    )
+        explanation = decision.explanation
+        if denials:
+            explanation += f" Denied by consent {', '.join(denials)}."
+        raise AccessDenied(record, explanation)
+    patient = owner_of(record)
+    claim = AccessClaim(patient, actor, purpose, decision.basis, decision.cited, records=(record,))
+    builder.log_access(claim)
     done = await api.commit(builder)
-    return f"The access was logged at height {done.height}. {found.explanation}"
+    return f"The access was logged at height {done.height}. {decision.explanation}"
 
 
 async def shown(api: Client, content: bytes, actor: bytes, purpose: Purpose) -> bytes:
@@ -81,8 +89,10 @@ async def shown(api: Client, content: bytes, actor: bytes, purpose: Purpose) -> 
     Not every reader can tell which of those are restricted."""
     hidden: set[bytes] = set()
     without_displays(content, hidden.add)  # This only collects the records.
-    members = set(map(organization_owner, await api.organizations())) if hidden else set()
-    hidden = {record for record in hidden if owner_of(record) not in members}
+    if hidden:
+        # An organization's own records are not a patient's, so their displays stay.
+        members = set(map(organization_owner, await api.organizations()))
+        hidden = {record for record in hidden if owner_of(record) not in members}
     for record in tuple(hidden):
         try:
             decision = await api.get(

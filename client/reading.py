@@ -66,18 +66,17 @@ class RecordReader:
         the wallet has no key, `Tampered` if the content does not match the chain, or `ApiError` for
         an unknown (404) or erased (410) record.
         """
-        return await self.open_listed(await self.listed(record, version), purpose=purpose)
+        listed = await self.listed(record, version)
+        return await self.open_listed(listed, purpose=purpose)
 
     async def listed(self, record: bytes, version: int | None = None) -> ListedRecord:
         """Returns the ledger entry of a version of `record`, by default the current one."""
         if version is None:
             return await self._api.get(endpoints.RECORD, record)
-        for listed in [
-            ListedRecord(record, entry)
-            async for entry in self._api.items(endpoints.RECORD_VERSIONS, record)
-        ]:
-            if listed.entry.version == version:
-                return listed
+        history = [entry async for entry in self._api.items(endpoints.RECORD_VERSIONS, record)]
+        for entry in history:
+            if entry.version == version:
+                return ListedRecord(record, entry)
         raise NotARecipient(
             "record.unknown_version", "the record has no such version", "check the record's history"
         )
@@ -100,8 +99,8 @@ class RecordReader:
             )
         name = category_name(listed.id, listed.entry, content)
         actor = actor or self.wallet.principal
-        is_others = await is_logged(self._api, self.wallet.principal, listed)
-        if is_others:
+        must_log = await is_logged(self._api, self.wallet.principal, listed)
+        if must_log:
             if self.wallet.kind == "clinician":
                 await self.category_key(name)  # No grant will follow, so fail before logging.
             await self._log(listed.id, actor, purpose)
@@ -109,8 +108,9 @@ class RecordReader:
         key = await self.category_key(name)
         attachment = await self._api.attachment(content.ciphertext, bytes_max, of=listed)
         opened = open_record(attachment, listed.id, listed.entry, key, self._chain_id)
-        if is_others:
-            return replace(opened, content=await shown(self._api, opened.content, actor, purpose))
+        if must_log:
+            visible = await shown(self._api, opened.content, actor, purpose)
+            return replace(opened, content=visible)
         return opened
 
     async def _log(self, record: bytes, actor: bytes, purpose: Purpose) -> None:
@@ -121,7 +121,8 @@ class RecordReader:
                 "pass a client from medlock.connect",
             )
         builder = TransactionBuilder(self._api.network, self.wallet, os.urandom)
-        self._api.report(await log_access(self._api, builder, record, actor, purpose))
+        description = await log_access(self._api, builder, record, actor, purpose)
+        self._api.report(description)
 
     async def _await_key(self, name: CategoryName, listed: ListedRecord, wait_s: float) -> None:
         """Waits until this reader has been granted the category key for a record (`listed`)."""
@@ -131,7 +132,8 @@ class RecordReader:
             try:
                 await self.category_key(name)
             except NotARecipient:
-                if listed.entry.organization is None and self.wallet.kind == "patient":
+                is_by_patient = listed.entry.organization is None
+                if is_by_patient and self.wallet.kind == "patient":
                     raise NotARecipient(
                         "key.not_sealed_to_us",
                         "what a patient wrote personally opens only with the card that wrote it",
@@ -172,7 +174,8 @@ class RecordReader:
                 if len(grant.shares) < SHARES:
                     raise
                 # The wallet does not keep this key, so that the author's grant can correct it.
-                return combine(*[await self._share(share, name) for share in grant.shares])
+                shares = [await self._share(share, name) for share in grant.shares]
+                return combine(*shares)
             key = await self._unsealed(grant.sealed, name)
         self.wallet = self.wallet.with_category_key(key)
         return key
@@ -180,19 +183,17 @@ class RecordReader:
     async def _find_grant(self, name: CategoryName) -> KeyGrantEntry | None:
         """Returns this reader's grant of a category key or of its shares, if there is one."""
         ours = {self.wallet.principal, self.wallet.author}
-        async for grant in self._api.items(
-            endpoints.KEY_GRANTS, name.owner, category=name.category
-        ):
-            if (grant.category, grant.author, grant.epoch) == (
-                name.category,
-                name.author,
-                name.epoch,
-            ) and grant.reader in ours:
+        wanted = (name.category, name.author, name.epoch)
+        grants = self._api.items(endpoints.KEY_GRANTS, name.owner, category=name.category)
+        async for grant in grants:
+            is_this_key = (grant.category, grant.author, grant.epoch) == wanted
+            if is_this_key and grant.reader in ours:
                 return grant.entry
         return None
 
     async def _share(self, share: GrantedShare, name: CategoryName) -> CategoryKey:
-        seals, keyring = await self._api.attachment(share.sealed, of=name), self.wallet.keyring()
+        seals = await self._api.attachment(share.sealed, of=name)
+        keyring = self.wallet.keyring()
         return open_share(seals, name, self._chain_id, keyring, share.commitment, share.custodian)
 
     async def _unsealed(self, attachment: bytes, name: CategoryName) -> CategoryKey:

@@ -98,7 +98,8 @@ class WalletClient(Client):
         self.wallet = wallet
         self._genesis = None
         if isinstance(network, Genesis):
-            self._genesis, network = network, Network(network.chain_id, network.hash)
+            self._genesis = network
+            network = Network(network.chain_id, network.hash)
         self.network: Network = network
         # Each write by a patient opens the next key epoch, so only one can succeed at a time.
         self._writing = asyncio.Lock()
@@ -203,15 +204,17 @@ class WalletClient(Client):
         """
         _check_patient(patient)
         raw = resource if isinstance(resource, bytes) else _JSON.encode(_finite(resource))
-        document, tag = parse(raw), None if category is None else category_tag(category)
+        document = parse(raw)
+        tag = None if category is None else category_tag(category)
         with self._resume(idempotency_key, "record", canonical(document), patient, tag) as write:
             if self.wallet.kind != "patient":
-                return await put_bundle(
-                    self, raw, Destination(patient, tag, demo_wallet), write.key
-                )
-            name = "restricted" if is_labeled(document, ()) else tag or GENERAL
+                destination = Destination(patient, tag, demo_wallet)
+                return await put_bundle(self, raw, destination, write.key)
+            if is_labeled(document, ()):
+                tag = "restricted"
+            owner = patient or self.wallet.principal
             async with self._writing:
-                return await self._write_own(raw, patient or self.wallet.principal, name, write)
+                return await self._write_own(raw, owner, tag or GENERAL, write)
 
     async def read_record(
         self,
@@ -230,9 +233,8 @@ class WalletClient(Client):
         grants no key within `wait_s` seconds, or `InvalidMessage` for a record above `bytes_max`.
         """
         _check_id(record, "record", "the `id` of write_record's result")
-        own = self.wallet.principal
         if self.wallet.kind == "clinician":
-            if actor not in {None, own}:
+            if actor not in {None, self.wallet.principal}:
                 raise UsageError(
                     "access.other_actor",
                     "a clinician cannot read on behalf of someone else",
@@ -263,12 +265,14 @@ class WalletClient(Client):
             return found  # An author may list its own records without knowing the patient.
         for link in identity.linked:
             is_overseen = is_officer and link.organization == self.wallet.organization
-            if is_overseen or (link.status == "governed" and not is_staff):
+            is_governed = link.status == "governed" and not is_staff
+            if is_overseen or is_governed:
                 found += [(link.id, listed) async for listed in self.items(listing, link.id)]
             else:
+                reason = _LEFT_OUT["governed" if is_staff else link.status]
                 self.report(
                     f"The linked ID {link.id.hex()} of {link.organization} is not included: "
-                    f"{_LEFT_OUT['governed' if is_staff else link.status]}."
+                    f"{reason}."
                 )
         return found
 
@@ -287,7 +291,8 @@ class WalletClient(Client):
         revoked. A proxy must name the `patient`. A `standing` consent also shares the current keys.
         """
         _check_patient(patient)
-        owner, terms = patient or self.wallet.principal, provision or Provision()
+        owner = patient or self.wallet.principal
+        terms = provision or Provision()
         name = grantee.hex() if isinstance(grantee, bytes) else grantee
         is_id = re.fullmatch(r"[0-9a-f]{32}", name)
         reader = bytes.fromhex(name) if is_id else await self.organization_id(name)
@@ -298,7 +303,10 @@ class WalletClient(Client):
             try:
                 done = await self._commit_once(builder, write)
             except ApiError as error:
-                if not (error.is_refusal and await self._exists(endpoints.CONSENT, consent)):
+                if not error.is_refusal:
+                    raise
+                # The ledger also refuses a consent that an earlier call has stored.
+                if not await self._exists(endpoints.CONSENT, consent):
                     raise
                 done = None
             stored = await self.get(endpoints.CONSENT, consent)
@@ -309,8 +317,9 @@ class WalletClient(Client):
                 "to grant a new consent, call again; if you pass an idempotency key, use a new one",
                 status=Kind.CONFLICT.status,
             )
-        transaction, height = (None, None) if done is None else (done.id, done.height)
-        return Granted(consent, transaction, height, stored.exemptions)
+        if done is None:
+            return Granted(consent, None, None, stored.exemptions)
+        return Granted(consent, done.id, done.height, stored.exemptions)
 
     async def revoke_consent(self, consent: bytes) -> Submitted:
         """Revokes a consent, starting with the next block."""
@@ -333,10 +342,13 @@ class WalletClient(Client):
         `goods` has barcodes or names such as `01/GTIN/10/LOT`. With `outcomes`, the recall includes
         the lots made from them. Repeating an `idempotency_key` adds to that key's recall.
         """
-        keys, year = ProductKeys(self, self.wallet, self.network.chain_id), datetime.now(UTC).year
+        keys = ProductKeys(self, self.wallet, self.network.chain_id)
+        year = datetime.now(UTC).year
         scope = await scope_of(keys, [scan(code, year, "goods") for code in goods])
         with self._resume(idempotency_key, "recall", scope, recall_class, outcomes) as write:
-            recall = owned(self._digest(write.key, "recall")[:RANDOM_BYTES], self.wallet.principal)
+            # The ID derives from the idempotency key, so a repeated call finds the same recall.
+            random_part = self._digest(write.key, "recall")[:RANDOM_BYTES]
+            recall = owned(random_part, self.wallet.principal)
             if not await self._exists(endpoints.RECALL, recall):
                 builder = self.builder()
                 builder.add(RecallOpen(recall, scope[:RECALLED_MAX], outcomes, recall_class, None))
@@ -396,9 +408,11 @@ class WalletClient(Client):
                 if not error.is_refusal:
                     raise
                 if await self._exists(endpoints.RECORD, records[0].id):
-                    break
-                used, target = target, await category_target(self, self.reader(), patient, chosen)
-                if target.current == used.current or races == RACES_MAX:
+                    break  # An earlier attempt has stored them.
+                used = target
+                target = await category_target(self, self.reader(), patient, chosen)
+                has_key_changed = target.current != used.current
+                if not has_key_changed or races == RACES_MAX:
                     raise
         return await written(self, records)
 
@@ -408,6 +422,7 @@ class WalletClient(Client):
         try:
             return await self.commit(builder)
         except CommitRejected as rejection:
+            # The ledger may have rejected this attempt because an earlier one succeeded.
             failure: ApiError = rejection
             for earlier in write.transactions:
                 try:
@@ -435,7 +450,9 @@ class WalletClient(Client):
         return True
 
     def _resume(self, key: object, *arguments: object) -> AbstractContextManager[Write]:
-        if key is not None and not (isinstance(key, str) and re.fullmatch(r"[!-~]{1,255}", key)):
+        if key is None:
+            return resume(self._digest(None, *arguments), None)
+        if not isinstance(key, str) or not re.fullmatch(r"[!-~]{1,255}", key):
             raise UsageError(
                 "idempotency_key.malformed",
                 "an idempotency key must be a string of 1 to 255 ASCII characters without spaces",
@@ -447,7 +464,8 @@ class WalletClient(Client):
         """Returns a keyed hash, so that an ID on the chain cannot confirm a guess about `parts`.
         The key is the wallet's oldest one, which a key replacement keeps."""
         secret = msgspec.msgpack.encode(self.wallet.encryption_keys[-1])
-        return hmac.digest(secret, msgspec.msgpack.encode((self.network, parts)), "sha256")
+        message = msgspec.msgpack.encode((self.network, parts))
+        return hmac.digest(secret, message, "sha256")
 
     def _confirm(self, transaction: bytes, done: Submitted) -> None:
         if self._genesis is not None:
@@ -499,9 +517,11 @@ async def connect(
     are verified against it and `checkpoint`. Each request is retried for `timeout_s` seconds.
     """
     trusted = genesis if isinstance(genesis, Genesis) else load_genesis(Path(genesis))
-    identity, retry = (wallet.principal, wallet.signing_key), RetryPolicy(deadline_s=timeout_s)
+    identity = (wallet.principal, wallet.signing_key)
+    retry = RetryPolicy(deadline_s=timeout_s)
     async with http_session() as session:
-        client = WalletClient(Transport(url, session, identity, retry, tls=tls), wallet, trusted)
+        transport = Transport(url, session, identity, retry, tls=tls)
+        client = WalletClient(transport, wallet, trusted)
         client.load_checkpoint = lambda: checkpoint
         yield client
 

@@ -69,7 +69,8 @@ async def category_target(
     Raises `ApiError` (404 `principal.unknown`) if the patient does not exist.
     """
     wallet = reader.wallet
-    patient = Recipient(owner, (await api.principal(owner)).key_for(wallet.organization))
+    registered = await api.principal(owner)
+    patient = Recipient(owner, registered.key_for(wallet.organization))
     # A node could name a key of its own, so a patient uses the one in their wallet.
     readers = [recipient(wallet) if owner == wallet.principal else patient]
     members = {organization_owner(member.id): member for member in await api.members()}
@@ -84,10 +85,9 @@ async def category_target(
     is_retired = wallet.kind == "patient" or await _has_ended(api, current)
     key = None if is_retired else await _known_key(reader, current)
     if key is None:
-        standing = await _standing_readers(api, current)
-        readers += [
-            organization_recipient(members[reader]) for reader in standing if reader in members
-        ]
+        for organization in await _standing_readers(api, current):
+            if organization in members:
+                readers.append(organization_recipient(members[organization]))
     return CategoryTarget(owner, category, current, key, _unique(readers))
 
 
@@ -100,7 +100,7 @@ async def event_target(
     principal, or is not sealed to all `readers`, the result's `key` is None: create a new one.
     """
     wallet = reader.wallet
-    wanted = [organization_recipient(reader) for reader in readers]
+    wanted = [organization_recipient(member) for member in readers]
     if not wallet.organization_keys:
         wanted.append(recipient(wallet))
     recipients = _unique(wanted)
@@ -109,10 +109,10 @@ async def event_target(
     if current is None:
         return CategoryTarget(owner, category, None, None, recipients)
     key = await _known_key(reader, current)
-    if key is not None and (
-        await _has_ended(api, current) or not await _is_ours(api, wallet, current, recipients)
-    ):
-        key = None
+    if key is None or await _has_ended(api, current):
+        return CategoryTarget(owner, category, current, None, recipients)
+    if not await _is_ours(api, wallet, current, recipients):
+        return CategoryTarget(owner, category, current, None, recipients)
     return CategoryTarget(owner, category, current, key, recipients)
 
 
@@ -127,7 +127,9 @@ async def _is_ours(
     if epoch.entry.opened_by != wallet.principal:
         return False
     seals = SEALS.decode(await api.attachment(epoch.entry.seals, of=name))
-    return {recipient.id for recipient in recipients} <= {seal.recipient for seal in seals.seals}
+    wanted = {reader.id for reader in recipients}
+    sealed_to = {seal.recipient for seal in seals.seals}
+    return wanted <= sealed_to
 
 
 async def _current(api: Client, name: CategoryName) -> CategoryName | None:
@@ -149,7 +151,8 @@ async def _has_ended(api: Client, name: CategoryName) -> bool:
     if fresh_after_ms == 0:
         return False
     opened = await api.value(EPOCH.key(name.owner, name.category, name.author, name.epoch), EPOCH)
-    return (0 if opened is None else opened.opened_ms) <= fresh_after_ms
+    opened_ms = 0 if opened is None else opened.opened_ms
+    return opened_ms <= fresh_after_ms
 
 
 async def _known_key(reader: RecordReader, name: CategoryName) -> CategoryKey | None:
@@ -169,13 +172,14 @@ async def _standing_readers(api: Client, name: CategoryName) -> list[bytes]:
         async for consent in api.items(endpoints.CONSENTS, name.owner)
         if consent.entry.effect == "permit" and consent.entry.is_active(at_ms)
     }
-    return [
-        grant.reader
-        async for grant in api.items(endpoints.KEY_GRANTS, name.owner)
-        if (grant.category, grant.author) == (name.category, name.author)
-        and grant.entry.consent in active
-    ]
+    readers = []
+    async for grant in api.items(endpoints.KEY_GRANTS, name.owner):
+        is_this_key = grant.category == name.category and grant.author == name.author
+        if is_this_key and grant.entry.consent in active:
+            readers.append(grant.reader)
+    return readers
 
 
 def _unique(recipients: list[Recipient]) -> tuple[Recipient, ...]:
-    return tuple({recipient.id: recipient for recipient in recipients}.values())
+    by_id = {reader.id: reader for reader in recipients}
+    return tuple(by_id.values())

@@ -285,7 +285,8 @@ async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
 async def _check_no_shares(session: Session, member: str, successor: str) -> None:
     """Raises `InvalidArgument` while a handover would give one member both shares of a key."""
     approved = await session.api.value(KEY_HEIRS.key(), KEY_HEIRS)
-    for pair in sorted(joined_pairs(approved.heirs if approved else (), member)):
+    heirs = approved.heirs if approved else ()
+    for pair in sorted(joined_pairs(heirs, member)):
         if split := await session.api.value(CUSTODIAN_PAIR.key(*pair), CUSTODIAN_PAIR):
             raise InvalidArgument(
                 f"{' and '.join(pair)} still have key shares, so no keys were handed over",

@@ -159,7 +159,8 @@ def _entries(stream: BufferedIOBase, envelope: bytearray) -> Iterator[bytes]:
                 open_string = found[2] + found[3]
             if is_in_entries and depth == 2:
                 envelope += piece.strip(b"{[, \t\r\n")[: RESOURCE_BYTES_MAX + 1 - len(envelope)]
-                entry += bracket if bracket in (b"{", b"[") else b""
+                if bracket in (b"{", b"["):
+                    entry += bracket
             elif len(target := entry if is_in_entries else envelope) <= RESOURCE_BYTES_MAX:
                 target += piece
             if bracket in (b"{", b"["):

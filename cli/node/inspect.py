@@ -36,7 +36,9 @@ def inspect(path: Path, *, deep: bool) -> int:
     text = []
     for part in parts:
         text.append(f"{part.name}: {part.problem or 'intact'}")
-        text += [f"  {line}" for line in lines(part.found).splitlines()] if part.found else []
-        text += [f"  fix: {part.fix}"] if part.problem and part.fix else []
+        if part.found:
+            text += [f"  {line}" for line in lines(part.found).splitlines()]
+        if part.problem and part.fix:
+            text.append(f"  fix: {part.fix}")
     print_document(document, "\n".join(text))
     return Exit.OK if all(part.problem is None for part in parts) else Exit.INTEGRITY

@@ -199,9 +199,8 @@ async def _content(
     found = [record for record in authored if record.entry.timestamp_ms <= plan.proposed_ms]
     found.sort(key=lambda record: record.entry.timestamp_ms, reverse=True)
     reader = session.api.reader()
-    for candidate in found[
-        : LOGGED_CANDIDATES_MAX if session.wallet.kind == "clinician" else CANDIDATES_MAX
-    ]:
+    limit = LOGGED_CANDIDATES_MAX if session.wallet.kind == "clinician" else CANDIDATES_MAX
+    for candidate in found[:limit]:
         if await _matches_reference(session, reader, candidate, plan.document):
             resource = await _read_candidate(session, candidate.id)
             return (None, None) if resource is None else (candidate.id, canonical(resource))

@@ -88,8 +88,11 @@ class ApiLedger:
 
     async def keys(self, readers: Readers) -> list[CategoryKey]:
         place = (self.wallet.author, readers_category("parties", readers), self.wallet.author)
-        current, keys = await self._get(endpoints.CATEGORY, *place), []
-        for epoch in range(current.entry.epoch + 1 if current else 0):
+        current = await self._get(endpoints.CATEGORY, *place)
+        if not current:
+            return []
+        keys = []
+        for epoch in range(current.entry.epoch + 1):
             with suppress(NotARecipient, Tampered, InvalidMessage):
                 keys.append(await self._reader.category_key(CategoryName(*place, epoch)))
         return keys

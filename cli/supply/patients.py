@@ -180,9 +180,8 @@ async def former_wallets(session: Session) -> tuple[dict[str, Wallet], list[str]
     found, unavailable, heirs = dict[str, Wallet](), list[str](), [session.wallet]
     while heirs:
         heir = heirs.pop()
-        for left in (
-            organization for organization in former if organization.successor == heir.organization
-        ):
+        predecessors = (left for left in former if left.successor == heir.organization)
+        for left in predecessors:
             assert left.handover is not None, "a member with a successor has handed over its keys"
             try:
                 sealed = await api.attachment(left.handover)

@@ -342,7 +342,8 @@ def _step_lines(step: dict[str, Any], indent: str) -> Iterator[str]:
     if step["findings"]:
         yield f"{indent}│       does not add up: {', '.join(step['findings'])}"
     if "document" in step:
-        for line in step["document"]["lines"] if step["document"] else (NOT_OPENED,):
+        document_lines = step["document"]["lines"] if step["document"] else (NOT_OPENED,)
+        for line in document_lines:
             yield f"{indent}│       {line}"
 
 

@@ -156,7 +156,9 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
         raise InvalidArgument(f"invalid QUANTITY: {lot} is counted in {before.lot.unit or 'packs'}")
     goods: dict[str, Any] = {"epcClass": f"https://id.gs1.org/{before.id}"}
     if counted:
-        goods |= {"quantity": counted / ONE} | ({"uom": unit} if unit else {})
+        goods["quantity"] = counted / ONE
+        if unit:
+            goods["uom"] = unit
     # Block time can be ahead of this machine's clock, and a count must follow earlier events.
     counted_at = dt.datetime.fromtimestamp(await session.signing_ms() / 1_000, dt.UTC)
     event = {

@@ -64,13 +64,13 @@ class Nesting:
     async def _load(self, names: Collection[str]) -> None:
         """Looks up those of `names` and of the containers around them that are not known yet."""
         for _ in range(NESTED_LEVELS_MAX):
-            if new := [
+            new = [
                 name for name in names if name not in self._packed and len(name) <= ITEM_BYTES_MAX
-            ]:
-                found = zip(new, await self._containers_of(new), strict=False)
-                self._packed |= {
-                    name: (container, 0) if container else None for name, container in found
-                }
+            ]
+            if new:
+                containers = await self._containers_of(new)
+                for name, container in zip(new, containers, strict=False):
+                    self._packed[name] = (container, 0) if container else None
             names = {place[0] for name in names if (place := self._packed.get(name))}
 
     def _containers(self, name: str) -> list[str]:

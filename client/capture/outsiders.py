@@ -221,14 +221,17 @@ async def check_return(event: Event, action: SupplyCapture, exports: Exports) ->
     `InvalidMessage` if the company did not buy the goods, or its returns exceed its purchases.
     """
     sources = set(glns_of(event.sources))
-    for item in names_in(action.items) if action.parent is None else (action.parent,):
+    items = names_in(action.items) if action.parent is None else (action.parent,)
+    for item in items:
         async for export, _ in exports(item):
             is_earlier = export is not None and event.event_time_ms < export.event_time_ms
             if is_earlier and action.may_wait and not action.vouched:
                 continue  # A member has returned the item, and it was sold only afterward.
             if export is None or sources.isdisjoint(glns_of(export.destinations)):
                 raise InvalidMessage("return.other_partner", "sourceList", _OTHER_PARTNER)
-    for quantity in action.quantities if action.vouched and action.parent is None else ():
+    if not action.vouched or action.parent is not None:
+        return
+    for quantity in action.quantities:
         bought, returned = await _traded(sources, exports(quantity.item_class))
         if not bought:
             raise InvalidMessage("return.other_partner", "sourceList", _OTHER_PARTNER)
@@ -248,7 +251,8 @@ async def _traded(
         if event is None or amount is None:
             continue
         if event.biz_step == "shipping":
-            bought += millionths(amount) if customer & set(glns_of(event.destinations)) else 0
+            if customer & set(glns_of(event.destinations)):
+                bought += millionths(amount)
         elif customer & set(glns_of(event.sources)):
             returned += millionths(amount)
     return bought, returned

@@ -88,7 +88,9 @@ def parts_of(event: Event, division: Division | None = None) -> Iterator[tuple[s
     # sent last, or they could be taken out of the listed containers.
     parts = sorted(_item_parts(event, items, division or Division(), len(others) + 1).items())
     parts += enumerate(map(_lists, others), 1)
-    for number, lists in reversed(parts) if event.error_declaration else parts:
+    if event.error_declaration:
+        parts.reverse()
+    for number, lists in parts:
         own_id = part_id(event_id, number)
         yield own_id, canonical({**shared, **lists, "eventID": own_id})
 

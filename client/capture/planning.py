@@ -260,7 +260,9 @@ def in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
     first = {event.event_id: index for index, event in reversed(list(enumerate(events)))}
     limits: dict[str, int] = {}
     for event in events:
-        for name in event.error_declaration.corrective_event_ids if event.error_declaration else ():
+        if not event.error_declaration:
+            continue
+        for name in event.error_declaration.corrective_event_ids:
             limit = limits.get(event.event_id, len(events))
             limits[event.event_id] = min(limit, first.get(name, limit))
 
@@ -289,7 +291,8 @@ def _by_time(listed: list[tuple[int, Event]]) -> list[tuple[int, Event]]:
         packs = [identifier.text for identifier in named if identifier.kind is Kind.SGTIN]
         at_ms = event.event_time_ms
         is_new = (event.type, event.action) == (EventType.OBJECT, Action.ADD)
-        made = (identifier.text for identifier in (event.epcs if is_new else event.outputs))
+        created = event.epcs if is_new else event.outputs
+        made = (identifier.text for identifier in created)
         times[index] = at_ms = min([at_ms, *(first_ms.get(name, at_ms) for name in made)])
         if not is_new:
             first_ms |= {pack: min(first_ms.get(pack, at_ms), at_ms) for pack in packs}

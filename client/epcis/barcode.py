@@ -134,7 +134,10 @@ def read_date(digits: str, this_year: int, where: str = "") -> date:
     if re.fullmatch("[0-9]{6}", digits):
         year = int(digits[:2]) + this_year // 100 * 100
         distance = year - this_year
-        year += -100 if distance > 50 else 100 if distance < -49 else 0
+        if distance > 50:
+            year -= 100
+        elif distance < -49:
+            year += 100
         month, day = int(digits[2:4]), int(digits[4:])
         try:
             return date(year, month, day or calendar.monthrange(year, month)[1])

@@ -202,6 +202,9 @@ def epoch_ms(text: str) -> int | None:
     if match[3]:
         hours, minutes = match[4].split(":")
         offset = 60 * (60 * int(hours) + int(minutes))
-        seconds += offset if match[3] == "-" else -offset
+        if match[3] == "-":
+            seconds += offset
+        else:
+            seconds -= offset
     digits = (match[2] or "").ljust(4, "0")
     return 1_000 * seconds + int(digits[:3]) + (digits[3] >= "5")

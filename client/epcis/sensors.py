@@ -231,7 +231,8 @@ def _repaired_element(value: Value, prefixes: Mapping[str, str]) -> Value:
     # Without its time, which may be in an unknown field, a logger's reading must not prove that the
     # goods were in range.
     is_timed = not wrong & _TIMES and all(is_valid({"sensorReport": [timed]}) for timed in times)
-    wrong |= set() if is_timed else {"deviceID"}
+    if not is_timed:
+        wrong.add("deviceID")
     element = _set_aside(found, set(unread))
     if metadata:
         element["sensorMetadata"] = _set_aside(metadata, wrong)

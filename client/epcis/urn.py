@@ -207,7 +207,8 @@ def _unescape(text: str, where: str) -> str:
                 "identifier.character", where, "invalid character or escape for a URN"
             )
         parts.append(character)
-        at += 3 if match else 1
+        width = 3 if match else 1  # An escape is written as %XX.
+        at += width
     return "".join(parts)
 
 

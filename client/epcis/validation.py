@@ -190,8 +190,10 @@ def _event(
 ) -> Event:
     reader, raw = fields.reader, fields.found
     mandatory = ["eventTime", "eventTimeZoneOffset"]
-    mandatory += ["action"] if "action" in FIELDS[kind] else []
-    mandatory += ["bizTransactionList"] if kind is EventType.TRANSACTION else []
+    if "action" in FIELDS[kind]:
+        mandatory += ["action"]
+    if kind is EventType.TRANSACTION:
+        mandatory += ["bizTransactionList"]
     reader.require(raw, fields.at, *mandatory)
     if "recordTime" in raw:
         reader.time(raw["recordTime"], fields.pointer("recordTime"))

@@ -229,7 +229,11 @@ class _Parser:
         node, text = self._open.pop()
         node.text = "".join(text).strip()
         is_wrapper = node.term in ("extension", "baseExtension") and len(self._open) > 1
-        self._open[-1][0].children += node.children if is_wrapper else [node]
+        parent = self._open[-1][0]
+        if is_wrapper:
+            parent.children += node.children
+        else:
+            parent.children += [node]
 
 
 class XmlDocument:

@@ -49,7 +49,9 @@ def patients_of(
         for number in events.keys() - found.keys():
             tag, event_id = events[number]
             wanted.setdefault(_cipher(key, event_id).decryptor().update(tag), []).append(number)
-        for patient in patients if wanted else ():
+        if not wanted:
+            continue
+        for patient in patients:
             for number in wanted.get(_hashed(key, patient), ()):
                 found[number] = patient
     return found

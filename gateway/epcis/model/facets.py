@@ -371,7 +371,8 @@ def _objects(value: Value) -> list[dict[str, Value]]:
 
 
 def _leaves(value: Value) -> Iterator[Value]:
-    for element in value if isinstance(value, list) else [value]:
+    elements = value if isinstance(value, list) else [value]
+    for element in elements:
         if isinstance(element, dict):
             yield element.get("@value", element.get("@id"))
         else:

@@ -97,7 +97,8 @@ def field(name: str, prefixes: Prefixes) -> str:
 def prefixes_of(context: object) -> dict[str, str]:
     """Maps the standard JSON-LD prefixes, and those that `context` declares, to their IRIs."""
     declared: dict[str, str] = dict(STANDARD_PREFIXES)
-    for part in context if isinstance(context, list) else [context]:
+    parts = context if isinstance(context, list) else [context]
+    for part in parts:
         if not isinstance(part, dict):
             continue
         for name, definition in part.items():

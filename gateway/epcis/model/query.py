@@ -286,7 +286,8 @@ def _texts(value: Value, field: str) -> list[str]:
     """Converts the value of a JSON query parameter to the strings that a URL would have. `field` is
     the parameter's path in the request, for error messages."""
     found = []
-    for given in value if isinstance(value, list) else [value]:
+    listed = value if isinstance(value, list) else [value]
+    for given in listed:
         match given:
             case str():
                 found.append(given)

@@ -340,7 +340,10 @@ class Events:
         start = 0
         while part := numbers[start : start + OPEN_BATCH_EVENTS]:
             found, is_cut = await self._documents.open(part, _first_batch)
-            start += part.index(found[-1].number) + 1 if is_cut else len(part)
+            if is_cut:
+                start += part.index(found[-1].number) + 1
+            else:
+                start += len(part)
             yield _downloaded(found, complete=complete)
 
 
@@ -349,7 +352,8 @@ def _first_batch(events: Iterable[Opened | Missing]) -> tuple[list[Opened | Miss
     found, size = [], 0
     for event in events:
         found.append(event)
-        size += len(event.document) if isinstance(event, Opened) else 0
+        if isinstance(event, Opened):
+            size += len(event.document)
         if size >= OPEN_BATCH_BYTES:
             return found, True
     return found, False

@@ -122,8 +122,11 @@ class LocalLedger:
 
     async def keys(self, readers: Readers) -> list[CategoryKey]:
         place = (self._chain.owner, readers_category("parties", readers), self._chain.owner)
-        current, keys = await self.value(CATEGORY.key(*place), CATEGORY), []
-        for epoch in range(current.epoch + 1 if current else 0):
+        current = await self.value(CATEGORY.key(*place), CATEGORY)
+        if not current:
+            return []
+        keys = []
+        for epoch in range(current.epoch + 1):
             with suppress(Tampered):
                 keys.append(await self._keyring.find(CategoryName(*place, epoch)))
         return [key for key in keys if key is not None]
