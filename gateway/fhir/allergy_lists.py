@@ -45,5 +45,9 @@ def contradicted_categories(allergies: Iterable[Resource]) -> set[str]:
     for allergy in allergies:
         if is_active(allergy) and not denied_category(allergy):
             categories = allergy.get("category")
-            found |= {_ANY, *(map(str, categories) if isinstance(categories, list) else _DENIALS)}
+            found.add(_ANY)
+            if isinstance(categories, list):
+                found.update(map(str, categories))
+            else:
+                found.update(_DENIALS)
     return found

@@ -205,11 +205,9 @@ def read_bundle(value: Resource) -> BundleRequest:
 def response_bundle(kind: Kind, responses: Sequence[EntryResponse]) -> Resource:
     """Builds the response to a transaction or batch (`kind`), in request order (R4 §3.1.0.11.3)."""
     bundle: Resource = {"resourceType": "Bundle", "type": f"{kind}-response"}
-    return (
-        {**bundle, "entry": [response.document() for response in responses]}
-        if responses
-        else bundle
-    )
+    if responses:
+        bundle["entry"] = [response.document() for response in responses]
+    return bundle
 
 
 def location(resource_type: str, fhir_id: str, version: int) -> str:
@@ -225,9 +223,12 @@ def condition_in(text: str | None, resource_type: str) -> str | None:
 
 
 def _check_transaction(entries: Sequence[Entry]) -> None:
-    issues = [issue for entry in entries if entry.problem for issue in entry.problem.issues]
+    problems = [entry.problem for entry in entries if entry.problem is not None]
+    issues: list[Issue] = []
+    for entry_problem in problems:
+        issues += entry_problem.issues
     issues += _repeated_urls(entries)
-    statuses = {entry.problem.status for entry in entries if entry.problem is not None}
+    statuses = {entry_problem.status for entry_problem in problems}
     error = problem_for(422 if statuses == {422} else 400, issues)
     if error is not None:
         raise error
@@ -236,12 +237,14 @@ def _check_transaction(entries: Sequence[Entry]) -> None:
 def _without_repeats(entries: Sequence[Entry]) -> tuple[Entry, ...]:
     """Marks each batch entry that repeats an earlier fullUrl as invalid."""
     repeated = {issue.expression[0]: issue for issue in _repeated_urls(entries)}
-    return tuple(
-        entry
-        if entry.problem is not None or f"{entry.expression}.fullUrl" not in repeated
-        else replace(entry, problem=FhirProblem(400, repeated[f"{entry.expression}.fullUrl"]))
-        for entry in entries
-    )
+    marked = []
+    for entry in entries:
+        place = f"{entry.expression}.fullUrl"
+        if entry.problem is None and place in repeated:
+            marked.append(replace(entry, problem=FhirProblem(400, repeated[place])))
+        else:
+            marked.append(entry)
+    return tuple(marked)
 
 
 def _repeated_urls(entries: Sequence[Entry]) -> Iterator[Issue]:
@@ -275,11 +278,12 @@ def _entry(value: Value, index: int, bundle_meta: Value, scope: BundleScope) -> 
         else:
             issues.append(read)
     status = 400
-    if isinstance(resource, dict) and not (request and request.is_read):
-        wrong = validate(resource, scope)
-        if wrong is not None:
-            status = 422 if not issues else 400
-            issues += wrong.inside(f"{place}.resource").issues
+    if isinstance(resource, dict) and (request is None or not request.is_read):
+        invalid = validate(resource, scope)
+        if invalid is not None:
+            if not issues:  # The request is well formed, and only its resource is wrong.
+                status = 422
+            issues += invalid.inside(f"{place}.resource").issues
     return Entry(
         index,
         full_url if isinstance(full_url, str) else None,
@@ -308,7 +312,8 @@ def _envelope_issues(entry: Resource, place: str) -> Iterator[Issue]:
 
 
 def _request(value: Resource, place: str) -> Request | Issue:
-    method, url = value.get("method"), value.get("url")
+    method = value.get("method")
+    url = value.get("url")
     if not isinstance(method, str) or not isinstance(url, str):
         return _issue("required", "bundle.no_request", "method and url are required", place)
     path, mark, query = url.partition("?")
@@ -339,12 +344,14 @@ _METHODS: Final[dict[str, Method]] = {name: name for name in get_args(Method)}
 def _request_issue(request: Request, place: str) -> Issue | None:
     """Returns an issue if the URL or a condition of a bundle entry does not suit its HTTP method
     (FHIR R4 §3.1.0.11)."""
-    named, given = request.id is not None, request.query is not None
-    plain = (
-        request.type.isalpha() and not request.rest and (not named or ID.match(request.id or ""))
-    )
-    targets = 0 if request.method == "POST" else 1
-    if not request.is_read and (not plain or named + given != targets or request.query == ""):
+    has_id = request.id is not None
+    has_query = request.query is not None
+    is_id_valid = request.id is None or ID.match(request.id)
+    is_plain_path = request.type.isalpha() and not request.rest and is_id_valid
+    # A create names no target. Any other write names one, either by id or by a condition.
+    targets_expected = 0 if request.method == "POST" else 1
+    is_target_valid = has_id + has_query == targets_expected and request.query != ""
+    if not request.is_read and not (is_plain_path and is_target_valid):
         return _wrong_url(place)
     if request.if_none_exist is not None and request.method != "POST":
         return _unexpected(f"{place}.ifNoneExist")

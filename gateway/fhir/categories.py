@@ -122,10 +122,7 @@ def categories(
         for record, step in written.items()
         if step.type in {"Binary", "Medication"} and not stored.is_organization(owner_of(record))
     ]
-    users: defaultdict[bytes, list[bytes]] = defaultdict(list)
-    for record, step in written.items() if parts else ():
-        for part in parts_of(canonical(step.resource)):
-            users[part].append(record)
+    users = _users_of_parts(written) if parts else {}
     for part in parts:
         step, owner = written[part], owner_of(part)
         context = list(_records(step.resource, "securityContext"))
@@ -153,6 +150,15 @@ def categories(
                 fix="set the Binary's securityContext to one of those resources",
             )
     return _with_trails(written, found, stored)
+
+
+def _users_of_parts(written: Mapping[bytes, Step]) -> defaultdict[bytes, list[bytes]]:
+    """Maps each Binary or Medication to the `written` records that refer to it."""
+    users: defaultdict[bytes, list[bytes]] = defaultdict(list)
+    for record, step in written.items():
+        for part in parts_of(canonical(step.resource)):
+            users[part].append(record)
+    return users
 
 
 def _with_trails(
@@ -215,7 +221,10 @@ def _own_category(
         return summary
     codes = _codes(resource)
     for drug in _records(resource, "medicationReference"):
-        codes |= _codes(written[drug].resource) if drug in written else stored.drug_codes(drug)
+        if drug in written:
+            codes |= _codes(written[drug].resource)
+        else:
+            codes |= stored.drug_codes(drug)
     if not set(map(str.casefold, codes)).isdisjoint(map(str.casefold, rules.sensitive_drugs)):
         return None
     return summary if is_current(resource, now_ms) else current

@@ -256,9 +256,10 @@ class _ConsentReader:
 
     def _policy(self) -> None:
         policies = self._resource.get("policy")
-        for index, policy in enumerate(policies if isinstance(policies, list) else []):
-            if policy != {"uri": LEDGER_POLICY}:
-                self.add_issue(f"Consent.policy[{index}]", f"expected the uri {LEDGER_POLICY}")
+        if isinstance(policies, list):
+            for index, policy in enumerate(policies):
+                if policy != {"uri": LEDGER_POLICY}:
+                    self.add_issue(f"Consent.policy[{index}]", f"expected the uri {LEDGER_POLICY}")
         rule = self._resource.get("policyRule")
         if rule is None:
             return
@@ -362,11 +363,10 @@ class _ConsentReader:
                 )
 
     def _codes(self, name: str) -> list[tuple[str | None, str | None]]:
-        values = self.terms.get(name)
-        return [
-            (_text(sent_coding, "system"), _text(sent_coding, "code"))
-            for sent_coding in (values if isinstance(values, list) else [])
-        ]
+        codings = self.terms.get(name)
+        if not isinstance(codings, list):
+            return []
+        return [(_text(given, "system"), _text(given, "code")) for given in codings]
 
 
 def _frame(patient: bytes, at_ms: int) -> Resource:

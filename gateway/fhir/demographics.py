@@ -327,8 +327,13 @@ def _is_valid(identifier: dict[str, Value], today: str) -> bool:
 
 def _names(patient: dict[str, Value], part: str) -> tuple[str, ...]:
     """Returns the distinct family or given names of `patient`, reduced to their letters."""
-    parts = (human_name.get(part) for human_name in _objects(patient.get("name")))
-    written = (name for names in parts for name in (names if isinstance(names, list) else (names,)))
+    written: list[Value] = []
+    for human_name in _objects(patient.get("name")):
+        names = human_name.get(part)
+        if isinstance(names, list):
+            written += names
+        else:
+            written.append(names)
     letters = (_comparable(_text(name)) for name in written)
     return tuple(dict.fromkeys(filter(None, letters)))
 
@@ -349,7 +354,9 @@ def _letters(name: str) -> str:
 
 
 def _objects(value: Value) -> Iterator[dict[str, Value]]:
-    for member in value if isinstance(value, list) else ():
+    if not isinstance(value, list):
+        return
+    for member in value:
         if isinstance(member, dict):
             yield member
 

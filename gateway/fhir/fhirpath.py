@@ -70,10 +70,13 @@ def _members(objects: Items, names: frozenset[str]) -> Items:
             continue
         for name in names.intersection(parent):
             member = parent[name]
-            if name[0] != "_":
-                found += member if isinstance(member, list) else (member,)
-            elif name[1:] not in parent:
-                found.append(None)
+            if name[0] == "_":
+                if name[1:] not in parent:
+                    found.append(None)
+            elif isinstance(member, list):
+                found += member
+            else:
+                found += (member,)
     return found
 
 

@@ -298,7 +298,8 @@ def _texts(element: Resource, *paths: str) -> list[str]:
         holders = [holder for _, holder in objects_at(element, (parent,))] if parent else [element]
         for value in [holder[name] for holder in holders if name in holder]:
             text = value.text if isinstance(value, Number) else value
-            found += [text.strip()] if isinstance(text, str) else []
+            if isinstance(text, str):
+                found.append(text.strip())
     return found
 
 

@@ -295,9 +295,9 @@ class Ownership:
         if "contained" not in resource:
             return
         direct = {id(contained) for _, contained in objects_at(resource, ("contained",))}
-        for inner in (
-            contained for contained in _contained(resource) if id(contained) not in direct
-        ):
+        for inner in _contained(resource):
+            if id(inner) in direct:
+                continue
             found = [*map(_holder, self._people.described(inner, entry))]
             named = [mention for _, mention, _ in mentions(inner)]
             evidence.unclear |= any(
@@ -308,11 +308,11 @@ class Ownership:
             )
             for mention in named:
                 located = self._locate(str(mention.get("reference")), entry)
-                found += [located] if located.stored and self._is_personal(located) else []
+                if located.stored and self._is_personal(located):
+                    found.append(located)
                 found += (self._numbered(mention) or {}).values()
-            evidence.binding += (
-                (referent, f"{entry.resource_expression}.contained") for referent in found
-            )
+            where = f"{entry.resource_expression}.contained"
+            evidence.binding += ((referent, where) for referent in found)
 
     def _read_references(self, entry: Entry, resource: Resource, evidence: _Evidence) -> None:
         for path, text in entry.references:

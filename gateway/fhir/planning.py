@@ -88,7 +88,10 @@ the ids of a patient's other records start with the pseudonym."""
 def lookups(entries: Sequence[Entry]) -> dict[Lookup, Entry]:
     """Returns the searches that conditional entries need, each with an entry that needs it. Raises
     `FhirProblem` (413) if there are too many."""
-    found = {condition: entry for entry in entries for condition in _conditions(entry)}
+    found: dict[Lookup, Entry] = {}
+    for entry in entries:
+        for condition in _conditions(entry):
+            found[condition] = entry
     if len(found) > LOOKUPS_MAX:
         raise problem(
             413,
@@ -185,20 +188,20 @@ class _Planning:
         assert request is not None, "a validated bundle entry must have a request"
         if request.is_read:
             return "read", request.id
-        if request.method == "POST" or (
+        is_create = request.method == "POST" or (
             request.new_client_id is not None and request.query is None
-        ):
+        )
+        if is_create:
             if request.if_none_exist is None:
                 return "create", None
-            existing_id = self.one(
-                request.type, request.if_none_exist, entry.request_expression("ifNoneExist")
-            )
+            place = entry.request_expression("ifNoneExist")
+            existing_id = self.only_match(request.type, request.if_none_exist, place)
             return ("create", None) if existing_id is None else ("keep", existing_id)
         action: Action = "update" if request.method == "PUT" else "delete"
         if request.id is not None:
             return action, request.id
         assert request.query is not None, "a request must have an id or a condition"
-        existing_id = self.one(request.type, request.query, entry.request_expression("url"))
+        existing_id = self.only_match(request.type, request.query, entry.request_expression("url"))
         if existing_id is None and action == "update":
             return "create", None
         own_id = request.claimed_id or (entry.resource or {}).get("id")
@@ -213,7 +216,7 @@ class _Planning:
             )
         return action, existing_id
 
-    def one(self, resource_type: str, query: str, place: str) -> str | None:
+    def only_match(self, resource_type: str, query: str, place: str) -> str | None:
         """Returns the first id that the conditional search `query` found, or None. If it found
         several, also records an error at the FHIRPath `place`."""
         matches = self.found[Lookup(resource_type, query)]
@@ -247,18 +250,15 @@ class _Planning:
         """Resolves conditional references that match no stored resource against the resources that
         the bundle itself writes. FHIR resolves references after the transaction's writes."""
         deleted = {fhir_id for action, fhir_id in self.actions.values() if action == "delete"}
-        unmatched = {
-            text: (condition, f"{entry.resource_expression}.{path}")
-            for entry in self.entries
-            for path, text in entry.references
-            if (condition := conditional(text))
-            and deleted.issuperset(self.found[Lookup(*condition)])
-        }
-        written: defaultdict[tuple[str, Pairs], dict[int, Entry]] = defaultdict(dict)
-        for entry in self.entries if unmatched else ():
-            if entry.request and self.actions[entry.index][0] in {"create", "update"}:
-                for criteria in self.criteria_met(entry):
-                    written[entry.request.type, criteria][entry.index] = entry
+        unmatched = {}
+        for entry in self.entries:
+            for path, text in entry.references:
+                condition = conditional(text)
+                if condition and deleted.issuperset(self.found[Lookup(*condition)]):
+                    unmatched[text] = (condition, f"{entry.resource_expression}.{path}")
+        if not unmatched:
+            return
+        written = self.written_by_criteria()
         for text, ((kind, query), place) in unmatched.items():
             matches = list(written[kind, _criteria(query)].values())
             if len(matches) > 1:
@@ -266,13 +266,24 @@ class _Planning:
             elif matches:
                 self.names.entries[text] = matches[0]
 
+    def written_by_criteria(self) -> defaultdict[tuple[str, Pairs], dict[int, Entry]]:
+        """Maps (resource type, search criteria) to the entries that write a match, by index."""
+        written: defaultdict[tuple[str, Pairs], dict[int, Entry]] = defaultdict(dict)
+        for entry in self.entries:
+            action, _ = self.actions[entry.index]
+            if entry.request and action in {"create", "update"}:
+                for criteria in self.criteria_met(entry):
+                    written[entry.request.type, criteria][entry.index] = entry
+        return written
+
     def criteria_met(self, entry: Entry) -> Iterator[Pairs]:
         """Yields the search criteria that will certainly match the resource that `entry` writes:
         its identifiers, and the entry's own condition. For a Patient, only patient numbers
         count."""
         assert entry.request is not None, "a validated bundle entry must have a request"
         for _, identifier in objects_at(entry.resource or {}, ("identifier",)):
-            system, value = str(identifier.get("system", "")), str(identifier.get("value", ""))
+            system = str(identifier.get("system", ""))
+            value = str(identifier.get("value", ""))
             if not _is_patient(entry):
                 yield (("identifier", value),)
             elif entry.index not in (self.people.numbered(system, value) or ()):
@@ -286,7 +297,8 @@ class _Planning:
         """Records the final `Type/id` of each bundle entry, so that references to it can be
         rewritten. `ids` has the newly assigned ids by entry index."""
         for name, entry in self.names.entries.items():
-            fhir_id = ids.get(entry.index, self.actions[entry.index][1])
+            _, existing_id = self.actions[entry.index]
+            fhir_id = ids.get(entry.index, existing_id)
             resource = entry.resource
             if resource is not None and fhir_id is not None:
                 kind = str(resource["resourceType"])
@@ -302,17 +314,24 @@ class _Planning:
         resource or, if the entry may not replace it or another entry updates it, into `keep`."""
         planned = set(self.actions.values())
         for entry in filter(_is_patient, self.entries):
-            action, matched = self.actions[entry.index]
-            again = self.people.duplicate_of(entry) if action in {"create", "keep"} else None
-            if again is None or ("delete", again[0]) in planned or matched not in {None, again[0]}:
+            action, matched_id = self.actions[entry.index]
+            if action not in {"create", "keep"}:
                 continue
-            existing_id, may_update = again
+            duplicate = self.people.duplicate_of(entry)
+            if duplicate is None:
+                continue
+            existing_id, may_update = duplicate
+            is_deleted = ("delete", existing_id) in planned
+            matches_another = matched_id not in {None, existing_id}
+            if is_deleted or matches_another:
+                continue
             updates = may_update and ("update", existing_id) not in planned
             self.actions[entry.index] = ("update" if updates else "keep", existing_id)
             planned.add(self.actions[entry.index])
 
     def owners(self, arriving: Sequence[Entry]) -> dict[int, Owner]:
-        written, stored = {}, {}
+        written: dict[int, Entry] = {}
+        stored: dict[int, bytes] = {}
         for index, (action, existing_id) in self.actions.items():
             owner = None if existing_id is None else to_owner(existing_id)
             if owner is not None and action in {"update", "keep"}:
@@ -323,10 +342,12 @@ class _Planning:
         ownership = Ownership(written, stored, kept, self.locate, self.people)
         owners = ownership.owners([patient.index for patient in arriving])
         for index, (action, existing_id) in self.actions.items():
-            entry, owner = self.by_index[index], to_owner(existing_id or "")
+            entry = self.by_index[index]
+            owner = to_owner(existing_id or "")
             request = entry.request
             assert request is not None, "a validated bundle entry must have a request"
-            if action == "delete" and owner and request.query and request.type != "Patient":
+            is_conditional_delete = action == "delete" and request.query
+            if is_conditional_delete and owner and request.type != "Patient":
                 ownership.check_deleted(entry, owner)
         return owners
 
@@ -335,7 +356,8 @@ class _Planning:
         entry = self.names.find(reference, source)
         if entry is not None:
             return Referent(str((entry.resource or {})["resourceType"]), entry.index)
-        if (condition := conditional(reference)) is not None:
+        condition = conditional(reference)
+        if condition is not None:
             ids = self.found.get(Lookup(*condition), ())
         else:
             local = relative(reference, self.base)
@@ -382,7 +404,7 @@ class _Planning:
     def replace_outward(self, text: str, path: str, source: Entry) -> Target | Issue | None:
         condition = conditional(text)
         if condition is not None:
-            existing_id = self.one(*condition, path)
+            existing_id = self.only_match(*condition, path)
             if existing_id is None:
                 return Issue("not-found", _NO_MATCH, "no resource matches the condition", (path,))
             return Target(f"{condition[0]}/{existing_id}", condition[0])

@@ -106,6 +106,7 @@ def attachment_urls(value: Value) -> Iterator[str]:
     if isinstance(value, dict) and isinstance(url := value.get("url"), str):
         yield url
     if isinstance(value, dict | list):
-        for child in value.values() if isinstance(value, dict) else value:
+        children = value.values() if isinstance(value, dict) else value
+        for child in children:
             if type(child) is not str:
                 yield from attachment_urls(child)

@@ -409,7 +409,9 @@ class _Walk:
 
     def _concept(self, value: Value, binding: Mapping[str, frozenset[str]], path: str) -> None:
         codings = value.get("coding") if isinstance(value, dict) else None
-        for coding in codings if isinstance(codings, list) else []:
+        if not isinstance(codings, list):
+            codings = []
+        for coding in codings:
             if isinstance(coding, dict) and any(
                 coding.get("system") == system and _is_one_of(coding, codes)
                 for system, codes in binding.items()
@@ -455,7 +457,9 @@ def _has_extension(extensions: Value, index: int) -> bool:
 
 def _contained_ids(resource: Resource) -> Iterator[str]:
     contained = resource.get("contained")
-    for inner in contained if isinstance(contained, list) else []:
+    if not isinstance(contained, list):
+        return
+    for inner in contained:
         found = inner.get("id") if isinstance(inner, dict) else None
         if isinstance(found, str):
             yield found

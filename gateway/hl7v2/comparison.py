@@ -87,8 +87,11 @@ class Comparison:
     """Compares what a message says about one person with the stored records, for one attempt."""
 
     def __init__(self, context: Context, filing: Arrival) -> None:
-        self._context, self._store, self._filing = context, context.store, filing
-        self._sender, self._conversion = filing.sender, filing.conversion
+        self._context = context
+        self._store = context.store
+        self._filing = filing
+        self._sender = filing.sender
+        self._conversion = filing.conversion
         self._person = filing.person
         self._is_repeat = False
         self._former: list[Demographics] = []
@@ -168,7 +171,8 @@ class Comparison:
         """Reads the `records` that the message names, and all else that applying it needs."""
         await self._open(records)
         pid = self._person.patient
-        if (patient := self._stored.get(pid.placeholder)) and patient.version > 1:
+        patient = self._stored.get(pid.placeholder)
+        if patient is not None and patient.version > 1:
             self._former = await former_details(
                 self._context, pid, patient.record, patient.resource
             )
@@ -201,7 +205,8 @@ class Comparison:
     ) -> None:
         """Adds the actions that record the message's acceptance and keep it as a source."""
         self._check_originals()
-        filing, intake = self._filing, self._filing.intake
+        filing = self._filing
+        intake = filing.intake
         if self._person is self._conversion.persons[-1]:
             builder.add(intake.history.marks.of(filing.digest))
         assert self._found is not None, "a stored message must have been looked up"
@@ -216,10 +221,8 @@ class Comparison:
         records += [stored.record for name, stored in self._stored.items() if name in names]
         # A message that repeats a stored file contains it without writing it.
         carriers = {sent.placeholder for sent in self._conversion.resources if sent.binaries}
-        files = files_of(
-            self._state,
-            [stored.record for name, stored in self._stored.items() if name in carriers],
-        )
+        with_files = [stored.record for name, stored in self._stored.items() if name in carriers]
+        files = files_of(self._state, with_files)
         gone = {file for file in files if is_gone(self._state, file)}
         records += files - gone
         digest = intake.history.hash_of(self._sender.name, filing.data)
@@ -255,41 +258,50 @@ class Comparison:
         temporary URN of each of the message's resources that is already stored to its record id.
         `erased` has the URNs of those that must not be stored, even the Patient's.
         With `may_move`, raises `_Unmoved` if a separation may have yet to move some records."""
-        person, store = self._person, self._store
+        person = self._person
+        store = self._store
         known = identity.find_patient(store, person.numbers, person.patient, self._filing.confirmed)
         other = identity.find_patient(store, person.prior, person.patient)
-        if other is not None and (known is None or known.record == other.record):
-            known, other = known or other, None
+        if known is None:
+            known = other
+        if known is not None and other is not None and known.record == other.record:
+            other = None  # The numbers name only one stored patient, so there is nothing to merge.
         if other is not None and self._conversion.event != "ADT^A40":
             raise identity.another_person(("identifier",))
         if may_move and known is not None:
             patient = owner_of(known.record)
-            if left := identity.left_behind(store, self._conversion.resources, patient):
+            left = identity.left_behind(store, self._conversion.resources, patient)
+            if left:
                 raise _Unmoved(left, patient)
-        return known, other, *self._records(known)
+        records, erased = self._records(known)
+        return known, other, records, erased
 
     def _records(self, known: Known | None) -> tuple[dict[str, bytes], set[str]]:
-        person, store = self._person, self._store
+        person = self._person
+        store = self._store
         records = {} if known is None else {person.patient.placeholder: known.record}
         permissions = self._context.permissions(self._state)
         patient = identity.renumbered(person.patient.resource, person)
         care = ErasedCare(store, owner_of(known.record) if known else None, [patient])
-        resources, self._duplicates = self._filing.conversion.resources, {}
+        resources = self._filing.conversion.resources
+        self._duplicates = {}
         matcher = Matcher(store, known)
         found = matcher.find(resources)
         # A correction of an erased result must not fall on the one that remains.
-        inexact = (
-            sent
+        inexact = {
+            sent.placeholder: sent.resource
             for sent in resources
             if sent.placeholder in found and not matcher.with_key(sent, sent.key)
-        )
-        gone = care.among({sent.placeholder: sent.resource for sent in inexact}, by_date=False)
+        }
+        gone = care.among(inexact, by_date=False)
         for sent in resources:
-            if (record := found.get(sent.placeholder)) and sent.placeholder not in gone:
+            record = found.get(sent.placeholder)
+            if record and sent.placeholder not in gone:
                 others = matcher.all_with_key(sent, sent.key)[1:] if sent.fact.doses else []
                 duplicates = {f"{sent.type}/{record_id(other)}": other for other in others}
                 name = Identifier(sent.type, sent.key_system, sent.key)
-                if (has_erased := bool(sent.fact.doses and care.names([name]))) or others:
+                has_erased = bool(sent.fact.doses and care.names([name]))
+                if has_erased or others:
                     self._duplicates[sent.placeholder] = list(duplicates), has_erased
                 # Deny even an unchanged record, or an AA would confirm a guess of its content.
                 for decision in map(permissions.decision, (record, *others)):
@@ -317,7 +329,8 @@ class Comparison:
     def _erased(self, care: ErasedCare, stored: Mapping[str, bytes]) -> set[str]:
         """Returns the temporary URNs of the erased care in the message, given those that are
         `stored`. An erased patient is registered again only by new care or a registration."""
-        pid, resources = self._person.patient, self._filing.conversion.resources
+        pid = self._person.patient
+        resources = self._filing.conversion.resources
         new = {
             sent.placeholder: sent.resource for sent in resources if sent.placeholder not in stored
         }
@@ -333,7 +346,8 @@ class Comparison:
             erased |= {sent.placeholder for sent in resources if care.is_past(stamped(sent, {}))}
             is_absent = pid.placeholder not in stored or care.is_past(pid.resource)
             # A registration from the day of the erasure may be the one that was erased.
-            is_later = pid.event_time.earliest.timestamp() * 1_000 // DAY_MS > care.erasure.day
+            event_day = pid.event_time.earliest.timestamp() * 1_000 // DAY_MS
+            is_later = event_day > care.erasure.day
             is_added = self._conversion.event == "ADT^A28" and pid.has_event_time and is_later
             if is_absent and len(erased) == len(resources) and not is_added:
                 erased.add(pid.placeholder)
@@ -355,24 +369,28 @@ class Comparison:
 
     def _drop_other_facts(self, opened: Mapping[str, bytes]) -> None:
         for sent in self._conversion.resources:
-            if sent.placeholder in opened and (stored := self._stored.get(sent.placeholder)):
+            stored = self._stored.get(sent.placeholder)
+            if stored is not None and sent.placeholder in opened:
                 content = with_event_time(sent, stored.resource, stored.timestamp_ms)
                 if not is_same_fact(sent, content, self._store.time_zone):
                     del self._stored[sent.placeholder]
 
     def _divide_doses(self) -> None:
-        resources = (part for sent in self._conversion.resources for part in self._divided(sent))
+        resources: list[Converted] = []
+        for sent in self._conversion.resources:
+            resources += self._divided(sent)
         self._conversion = replace(self._conversion, resources=tuple(resources))
 
     def _divided(self, sent: Converted) -> Iterator[Converted]:
         """Applies each RXA to the Immunization that has its dose, if a merge has left several. The
         others get no changes, but share the message's restriction and source."""
-        own, stored = sent.placeholder, self._stored
-        duplicates, has_erased = self._duplicates.get(own, ((), False))
-        names = [name for name in (own, *duplicates) if name in stored]
-        if not (names and own in stored and own in self._duplicates):
+        own = sent.placeholder
+        stored = self._stored
+        if own not in stored or own not in self._duplicates:
             yield sent
             return
+        duplicates, has_erased = self._duplicates[own]
+        names = [name for name in (own, *duplicates) if name in stored]
         before = [self._before(replace(sent, placeholder=name)) or {} for name in names]
         shares, is_unclear = divide(sent.fact.doses, before, has_erased=has_erased)
         if is_unclear and KEPT_DOSE not in self.warnings:
@@ -415,8 +433,8 @@ class Comparison:
         # Even a late message can restrict records, so that message order does not decide access.
         reports = self._restricted_reports()
         hidden = {report.placeholder for report in reports}
-        hidden |= {name for report in reports for name in results_of(report.changes)}
         for report in reports:
+            hidden.update(results_of(report.changes))
             if report.type == "DiagnosticReport":
                 hidden |= self._stored.keys() & self._omissions.members[report.placeholder]
         for name in sorted(hidden):
@@ -441,13 +459,16 @@ class Comparison:
     def _targets(self) -> dict[str, Target]:
         """Returns the stored resources that the message may change. Raises `_TooOld` if it needs
         histories that have not been read yet."""
-        targets, outdated = {}, {}
+        targets: dict[str, Target] = {}
+        outdated: dict[bytes, Outdated] = {}
         for sent in self._conversion.resources:
             name = sent.placeholder
             for member in self._omissions.members.get(name, ()):
-                if before := self._before(replace(sent, placeholder=member, changes={})):
-                    targets[member] = Target(before)
-            if (before := self._before(sent)) is None:
+                omitted = self._before(replace(sent, placeholder=member, changes={}))
+                if omitted:
+                    targets[member] = Target(omitted)
+            before = self._before(sent)
+            if before is None:
                 continue
             stored = self._stored[name]
             targets[name] = Target(before, self._history_of(stored.record))
@@ -463,9 +484,11 @@ class Comparison:
         return (self._histories or {}).get(record, ())
 
     def _before(self, converted: Converted) -> Resource | None:
-        if (stored := self._stored.get(converted.placeholder)) is None:
+        stored = self._stored.get(converted.placeholder)
+        if stored is None:
             return None
-        history, now_ms = self._filing.intake.history, self._store.chain.clock.wall_ms()
+        history = self._filing.intake.history
+        now_ms = self._store.chain.clock.wall_ms()
         content = with_event_time(converted, stored.resource, stored.timestamp_ms)
         return history.with_latest_time(stored.record, content, converted, now_ms)
 
@@ -487,7 +510,8 @@ class Comparison:
         return writes, latest
 
     def _entry(self, index: int, name: str, resource: Resource) -> Entry:
-        stored, ours = self._stored.get(name), (SENDER_TAG, VERSION_TAG, NAMED_TAG)
+        stored = self._stored.get(name)
+        ours = (SENDER_TAG, VERSION_TAG, NAMED_TAG)
         tags = [
             tag for _, tag in objects_at(resource, ("meta.tag",)) if tag.get("system") not in ours
         ]
@@ -502,9 +526,10 @@ class Comparison:
         kind = str(resource["resourceType"])
         # The conversion has validated other new resources. It does not cover attached files, nor a
         # Patient's former numbers.
-        is_unchecked = stored is not None or kind in ("Binary", "Patient")
-        if is_unchecked and (invalid := validate(resource)) is not None:
-            raise invalid
+        if stored is not None or kind in ("Binary", "Patient"):
+            invalid = validate(resource)
+            if invalid is not None:
+                raise invalid
         if stored is None:
             # Position and content depend on what is stored, so they can differ in a repeat.
             key = [name, resource.get("identifier")]
@@ -519,10 +544,11 @@ class Comparison:
         return Entry(index, name, resource, update)
 
     async def _merge(self, patient: bytes, into: bytes) -> None:
-        store, state, token = self._store, self._state, self._context.token
+        store = self._store
+        token = self._context.token
         assert token is not None, "a message must be stored with a fencing token"
         await self._context.in_thread(lambda: store.known_patients.check_mergeable(patient, into))
-        if has_keys(state, patient) and not has_keys(state, into):
+        if has_keys(self._state, patient) and not has_keys(self._state, into):
             patient, into = into, patient  # Keep the id whose keys can open new records.
         await self._filing.intake.repairs.merge(patient, into, None, token)
         if survivor(decoded(store.chain.state), patient) == patient:

@@ -72,9 +72,8 @@ def convert(message: Message, sender: Sender) -> Conversion:
     if continued := message.all("ADD", "DSC"):
         text = "a segment or the message is continued, so a value would be cut; send it whole"
         raise Rejected(continued[0].problem("hl7v2.malformed", text))
-    for segment in () if event in _ONLY_GOODS else message.segments:
-        for position, known in codes.STATUS_FIELDS.get(segment.name, {}).items():
-            known_code(segment, position, known)
+    if event not in _ONLY_GOODS:
+        _check_statuses(message)
     message = with_joined_files(message)
     builder = Builder(message, sender)
     persons = _persons(builder, message, event)
@@ -89,6 +88,12 @@ def convert(message: Message, sender: Sender) -> Conversion:
         builder.resources(),
         (*unmapped(message), *builder.warnings),
     )
+
+
+def _check_statuses(message: Message) -> None:
+    for segment in message.segments:
+        for position, known in codes.STATUS_FIELDS.get(segment.name, {}).items():
+            known_code(segment, position, known)
 
 
 def _persons(builder: Builder, message: Message, event: str) -> tuple[Person, ...]:

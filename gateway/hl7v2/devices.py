@@ -59,16 +59,12 @@ def coded_goods(segment: Segment) -> Iterator[Element]:
     if position := DRUG_FIELDS.get(segment.name):
         texts = [code for code, _ in _codes(segment, position) if is_scanned(code)]
         # By itself, a GTIN stands for all lots, which is wrong if the segment says which one.
-        texts += [] if has_unread_goods(segment) else _drug_gtins(segment)
+        if not has_unread_goods(segment):
+            texts += _drug_gtins(segment)
     elif segment.name == "OBX" and (name := goods_part(segment)):
         is_withdrawn = segment.value(11) in ("D", "W")
-        texts = (
-            []
-            if is_withdrawn
-            else [
-                repetition.component() or words(repetition) for repetition in segment.repetitions(5)
-            ]
-        )
+        if not is_withdrawn:
+            texts = [field.component() or words(field) for field in segment.repetitions(5)]
     for text in filter(str.strip, texts):
         yield {"url": GOODS_USED, "extension": [{"url": name, "valueString": text}]}
 
@@ -93,7 +89,6 @@ def unread_goods(segments: Iterable[Segment]) -> Iterator[Element]:
             read = identity if name == "identifier" else words
             goods[0] += [(name, read(repetition)) for repetition in segment.repetitions(at)]
         for stated in goods:
-            if parts := [
-                {"url": name, "valueString": text} for name, text in stated if text.strip()
-            ]:
+            parts = [{"url": name, "valueString": text} for name, text in stated if text.strip()]
+            if parts:
                 yield {"url": GOODS_USED, "extension": parts}

@@ -89,7 +89,8 @@ class Matcher:
     It serves one message, and its methods are blocking."""
 
     def __init__(self, store: ResourceStore, known: Known | None) -> None:
-        self._store, self._ids = store, pseudonyms(store, known)
+        self._store = store
+        self._ids = pseudonyms(store, known)
         self._extractor = Extractor(store.time_zone)
         self._found: dict[str, bytes] = {}
         self.with_neighbors: set[str] = set()
@@ -104,15 +105,10 @@ class Matcher:
     def find(self, resources: Sequence[Converted]) -> dict[str, bytes]:
         """Maps the temporary URN of each of `resources` that is already stored to its record ID.
         Raises `Rejected` if one of them fits several records, or several fit one."""
-        last_of_their_kind = self._find_by_key(resources) if self._ids else []
-        taken = set(self._found.values())
-        for resource in resources if self._ids else ():
-            if resource.placeholder not in self._found and (fits := self._fitting(resource, taken)):
-                if len(fits) > 1:
-                    raise Rejected(UNCLEAR)
-                if not is_own(self._store, fits[0]):
-                    raise Busy("gateway.behind", "the gateway is still erasing or moving a record")
-                self._found[resource.placeholder] = fits[0]
+        if not self._ids:  # Nothing is stored about a new patient.
+            return self._found
+        last_of_their_kind = self._find_by_key(resources)
+        self._find_without_key(resources)
         self._find_in_reports(resources)
         self._check_sections()
         for sent in last_of_their_kind:
@@ -128,7 +124,8 @@ class Matcher:
         keys = {sent.key for sent in resources}
         last_of_their_kind = []
         for sent in resources:
-            if (record := self.with_key(sent, sent.key)) is None:
+            record = self.with_key(sent, sent.key)
+            if record is None:
                 continue
             if sent.fact.next_key not in keys:
                 last_of_their_kind.append(sent)
@@ -136,15 +133,26 @@ class Matcher:
                 self._found[sent.placeholder] = record
         return last_of_their_kind
 
+    def _find_without_key(self, resources: Sequence[Converted]) -> None:
+        """Matches each of the remaining `resources` with the only record that it may be about."""
+        taken = set(self._found.values())
+        for sent in resources:
+            if sent.placeholder in self._found:
+                continue
+            fits = self._fitting(sent, taken)
+            if not fits:
+                continue
+            if len(fits) > 1:
+                raise Rejected(UNCLEAR)
+            if not is_own(self._store, fits[0]):
+                raise Busy("gateway.behind", "the gateway is still erasing or moving a record")
+            self._found[sent.placeholder] = fits[0]
+
     def _adopt_allergies(self, resources: Sequence[Converted]) -> None:
         """Matches each new report of an allergy with a current entry that has its code and no
         sender's key. Of several, any will do, because the report only adds to it."""
         for sent in resources:
-            if (
-                not self._ids
-                or sent.type != "AllergyIntolerance"
-                or sent.placeholder in self._found
-            ):
+            if sent.type != "AllergyIntolerance" or sent.placeholder in self._found:
                 continue
             by_code = replace(sent, fact=replace(sent.fact, by_code=True))
             free = self._candidates(by_code) - set(self._found.values())
@@ -175,9 +183,13 @@ class Matcher:
         reports = (sent for sent in resources if "result" in sent.changes)
         for report in reports:
             record = self._found.get(report.placeholder)
-            if record is None or not (entry := self._entries([record]).get(record)):
+            if record is None:
                 continue
-            stored, names = _targets(entry, "result"), _references(report, "result")
+            entry = self._entries([record]).get(record)
+            if entry is None:
+                continue
+            stored = _targets(entry, "result")
+            names = _references(report, "result")
             results = [sent for sent in resources if sent.placeholder in names]
             if any(sent.fact.amends for sent in results):
                 # A long report does not list all of its readings, but they have its key.
@@ -192,21 +204,24 @@ class Matcher:
     def _find_in_report(self, sent: Converted, stored: set[bytes]) -> None:
         """Matches `sent` with the only one of its report's `stored` results that it can replace."""
         is_found = sent.placeholder in self._found
-        if is_found and not (sent.fact.text or (sent.fact.amends and sent.fact.is_untimed)):
+        is_untimed_amendment = sent.fact.amends and sent.fact.is_untimed
+        if is_found and not sent.fact.text and not is_untimed_amendment:
             return
         omitted = self._entries(stored - set(self._found.values()))
         if sent.fact.text and omitted:
             omitted = self._take_lines(sent, omitted)
         if not omitted:
             return
-        for target in self._at_other_time(sent, stored, self._of_same_test(sent, omitted)):
+        of_same_test = self._of_same_test(sent, omitted)
+        for target in self._at_other_time(sent, stored, of_same_test):
             if sent.placeholder in self._found or not is_own(self._store, target):
                 raise Rejected(UNCLEAR)
             self._found[sent.placeholder] = target
 
     def _take_lines(self, sent: Converted, omitted: _Entries) -> _Entries:
         """Notes which of the `omitted` results the text `sent` replaces, and returns the others."""
-        name, texts = sent.placeholder, self._other_texts(sent, _current(omitted))
+        name = sent.placeholder
+        texts = self._other_texts(sent, _current(omitted))
         lines = set(texts)
         if sent.fact.text != "whole":
             lines &= self._with(sent.type, sent.fact.series)
@@ -253,22 +268,26 @@ class Matcher:
 
     def _other_texts(self, sent: Converted, omitted: _Entries) -> _Entries:
         """Returns those of the `omitted` results that may be lines of the text `sent`."""
-        new, series = self._extractor.entry(sent.resource), self._with(sent.type, sent.fact.series)
-        texts, is_whole = {}, sent.fact.text == "whole"
+        new = self._extractor.entry(sent.resource)
+        series = self._with(sent.type, sent.fact.series)
+        is_whole = sent.fact.text == "whole"
+        is_found = sent.placeholder in self._found
+        texts = {}
         for record, entry in omitted.items():
             is_text = entry.present().isdisjoint(_TYPED_VALUES)  # A blank line has no value.
             has_code = record in series or _has_same_code(new, entry)
             # A whole text with a new time finishes or corrects the stored one. Others are notes.
             is_addendum = _status(new) == "final" and _status(entry) not in PENDING
-            is_note = sent.placeholder in self._found or (record in series and not is_whole)
-            is_note = is_note or is_addendum
+            is_part_of_series = record in series and not is_whole
+            is_note = is_found or is_part_of_series or is_addendum
             is_other_note = is_note and _time(entry) != _time(new)
             if owner_of(record) in self._ids and is_text and has_code and not is_other_note:
                 texts[record] = entry
         return texts
 
     def _of_same_test(self, sent: Converted, stored: _Entries) -> _Entries:
-        new, series = self._extractor.entry(sent.resource), self._with(sent.type, sent.fact.series)
+        new = self._extractor.entry(sent.resource)
+        series = self._with(sent.type, sent.fact.series)
         return {
             record: entry
             for record, entry in stored.items()
@@ -287,15 +306,13 @@ class Matcher:
 
     def original_of(self, document: Converted) -> bytes | None:
         """Returns the record of the document that `document` appends to or replaces."""
-        if record := self.with_key(document, document.parent):
+        record = self.with_key(document, document.parent)
+        if record:
             return record
         self.check_unused(replace(document, key=document.parent))
-        numbers = objects_at(document.changes, ("relatesTo.target.identifier",))
-        found = (
-            record
-            for _, number in numbers
-            for record in self._with(document.type, str(number["value"]))
-        )
+        found: set[bytes] = set()
+        for _, number in objects_at(document.changes, ("relatesTo.target.identifier",)):
+            found |= self._with(document.type, str(number["value"]))
         return min(found, default=None)
 
     def check_unused(self, new: Converted) -> None:
@@ -315,9 +332,9 @@ class Matcher:
 
     def _is_withdrawn(self, entry: Entry) -> bool:
         results = self._entries(_targets(entry, "result")).values() or [entry]
-        return _status(entry) in _WITHDRAWN or all(
-            _status(result) in _WITHDRAWN for result in results
-        )
+        if _status(entry) in _WITHDRAWN:
+            return True
+        return all(_status(result) in _WITHDRAWN for result in results)
 
     def _has_only_bare_keys(self, sent: Converted) -> bool:
         """Returns whether nothing in the series of `sent` has a collection time or drug."""
@@ -326,7 +343,8 @@ class Matcher:
 
     def _fitting(self, sent: Converted, taken: set[bytes]) -> list[bytes]:
         """Returns the records, other than `taken`, that `sent` may be about."""
-        if not (stored := self._entries(self._candidates(sent) - taken)):
+        stored = self._entries(self._candidates(sent) - taken)
+        if not stored:
             return []
         new = self._extractor.entry(sent.resource)
         if sent.type in _RESULTS:
@@ -350,7 +368,8 @@ class Matcher:
     def _candidates(self, sent: Converted) -> set[bytes]:
         """Returns the records in the series of `sent`, and those with its number or code that its
         sender has not filed under another key."""
-        kind, fact = sent.type, sent.fact
+        kind = sent.type
+        fact = sent.fact
         is_new = kind in _RESULTS and not fact.amends and sent.key != fact.bare_key
         # A monitor's series is long, and a new reading does not need it.
         series = set() if is_new and kind == "Observation" else self._with(kind, fact.series)
@@ -361,13 +380,14 @@ class Matcher:
                 reports = self._with("DiagnosticReport", number)
                 reports = reports - self._with("DiagnosticReport", fact.report)
                 for report in self._entries(reports).values():
-                    found |= set() if _has_series(report) else _targets(report, "result")
+                    if not _has_series(report):
+                        found |= _targets(report, "result")
         if fact.by_code:
             for token in _codes(self._extractor.entry(sent.resource)):
-                coded = self._entries(self._with(kind, token[1], _CODES.get(kind, "code")))
-                found |= {
-                    record for record, entry in coded.items() if token[0] and token in _codes(entry)
-                }
+                system, code = token
+                coded = self._entries(self._with(kind, code, _CODES.get(kind, "code")))
+                if system:
+                    found |= {record for record, entry in coded.items() if token in _codes(entry)}
         others = {
             record
             for record, entry in self._entries(found - series).items()
@@ -379,11 +399,13 @@ class Matcher:
         return series | others
 
     def _fitting_results(self, sent: Converted, new: Entry, stored: _Entries) -> list[bytes]:
-        results, time = self._linked(sent, "result"), _time(new)
+        results = self._linked(sent, "result")
+        time = _time(new)
         listing = [
-            record for record, entry in stored.items() if results & _targets(entry, "result")
+            record
+            for record, entry in stored.items()
+            if results & _targets(entry, "result") and not _is_other_draw(new, entry)
         ]
-        listing = [record for record in listing if not _is_other_draw(new, stored[record])]
         stored = self._of_same_test(sent, stored)
         same = [record for record, entry in stored.items() if _time(entry)[:1] == time[:1]]
         if time and same:
@@ -395,7 +417,8 @@ class Matcher:
             if sent.fact.corrects and "FILL" in sent.fact.numbers and len(stored) == 1:
                 return list(stored)
         elif sent.fact.amends:
-            self.with_neighbors |= {sent.placeholder} if stored else set()
+            if stored:
+                self.with_neighbors.add(sent.placeholder)
             return [record for record, entry in stored.items() if not _is_other_draw(new, entry)]
         if not time and _status(new) == "registered" and len(stored) == 1:
             return list(stored)
@@ -406,19 +429,19 @@ class Matcher:
         ]
 
     def _linked(self, sent: Converted, element: str) -> set[bytes]:
-        return {
-            self._found[reference]
-            for reference in _references(sent, element)
-            if reference in self._found
-        }
+        names = _references(sent, element)
+        return {self._found[name] for name in names if name in self._found}
 
     def _with_token(self, kind: str, value: str, parameter: str = "identifier") -> set[bytes]:
         index = self._store.record_index
         return index.own_with_token(kind, parameter, value, self._ids) if value else set()
 
     def _entries(self, records: Iterable[bytes]) -> _Entries:
-        wanted, known = sorted(records), self._known_entries
-        if missing := [record for record in wanted if record not in known]:
+        wanted = sorted(records)
+        known = self._known_entries
+        missing = [record for record in wanted if record not in known]
+        if missing:
+            # A record that is not indexed is remembered as None, so that it is looked up once.
             known |= dict.fromkeys(missing) | self._store.record_index.entries(missing)
         return {record: entry for record in wanted if (entry := known[record])}
 
@@ -447,7 +470,8 @@ def _may_adopt(sent: Converted, entry: Entry) -> bool:
 
 
 def _fitting_orders(sent: Converted, new: Entry, stored: _Entries) -> list[bytes]:
-    if same := [record for record, entry in stored.items() if _has_same_code(new, entry)]:
+    same = [record for record, entry in stored.items() if _has_same_code(new, entry)]
+    if same:
         return same
     if not sent.fact.amends:
         return [
@@ -481,9 +505,11 @@ def _is_other_draw(first: Entry, second: Entry) -> bool:
 def is_same_fact(sent: Converted, stored: Resource, zone: tzinfo) -> bool:
     """Returns False if the content `stored` shows that `sent` is about something else. Raises
     `Rejected` if it could be about either that or something else."""
-    fact, changes = sent.fact, sent.changes
+    fact = sent.fact
+    changes = sent.changes
     is_earlier = is_older(replace(sent, changes={}), stored)  # Statuses rank only within one fact.
-    is_bare, has_key = sent.key == fact.bare_key, sent.key in keys_of(stored)
+    is_bare = sent.key == fact.bare_key
+    has_key = sent.key in keys_of(stored)
     if not has_key and _has_other_number(sent, stored):
         return False
     if sent.type == "MedicationRequest":
@@ -499,7 +525,9 @@ def is_same_fact(sent: Converted, stored: Resource, zone: tzinfo) -> bool:
         # Only the collection time tells the draws of a standing order apart.
         are_final = changes.get("status") == stored.get("status") == "final"
         may_repeat = is_bare and are_final and value_of(changes) not in ({}, value_of(stored))
-        if may_repeat or (fact.amends and is_bare == is_timed and "result" not in changes):
+        only_one_is_timed = is_bare == is_timed
+        may_amend_another = fact.amends and only_one_is_timed and "result" not in changes
+        if may_repeat or may_amend_another:
             raise Rejected(UNCLEAR)
     if is_bare and is_timed and changes.get("status") == "registered":
         return is_earlier or stored.get("status") == "registered"
@@ -538,7 +566,8 @@ def _is_corrected_at_other_time(sent: Converted, stored: Resource) -> bool:
         return False
     numbers = (number for _, number in objects_at(stored, ("identifier",)))
     keys = (number.get("value") for number in numbers if number.get("system") == sent.key_system)
-    return next((key for key in keys if key != fact.bare_key), sent.key) != sent.key
+    first_timed_key = next((key for key in keys if key != fact.bare_key), sent.key)
+    return first_timed_key != sent.key
 
 
 def _loses_goods(sent: Converted, stored: Resource) -> bool:
@@ -546,7 +575,8 @@ def _loses_goods(sent: Converted, stored: Resource) -> bool:
     correcting it. They could be two implants, and a recall has to find both."""
     old, new = (sent.changes, stored) if is_older(sent, stored) else (stored, sent.changes)
     before, after = old.get("status"), new.get("status")
-    if after in CORRECTED or before in _WITHDRAWN or (before in PENDING and after == "final"):
+    is_finalized = before in PENDING and after == "final"
+    if after in CORRECTED or before in _WITHDRAWN or is_finalized:
         return False
     return not _goods_in_value(old) <= _goods_in_value(new)
 
@@ -554,16 +584,20 @@ def _loses_goods(sent: Converted, stored: Resource) -> bool:
 def _goods_in_value(result: Resource) -> set[str]:
     """Returns the GTINs, lots and serial numbers that are the value of an Observation."""
     stated = goods_in({"code": result.get("code"), **value_of(result)})
-    return {fold_code(code) for goods in stated for code in goods if not is_placeholder(code)}
+    codes: set[str] = set()
+    for goods in stated:
+        codes |= {fold_code(code) for code in goods if not is_placeholder(code)}
+    return codes
 
 
 def _has_other_number(sent: Converted, stored: Resource) -> bool:
-    numbers = {
-        (str(kind.get("code")), str(identifier.get("value")))
-        for _, identifier in objects_at(stored, ("identifier",))
-        for _, kind in objects_at(identifier, ("type.coding",))
-    }
-    return any(kind in dict(numbers) for kind, _ in sent.fact.numbers.items() - numbers)
+    numbers: set[tuple[str, str]] = set()
+    for _, identifier in objects_at(stored, ("identifier",)):
+        for _, coding in objects_at(identifier, ("type.coding",)):
+            numbers.add((str(coding.get("code")), str(identifier.get("value"))))
+    stored_kinds = {kind for kind, _ in numbers}
+    new_numbers = sent.fact.numbers.items() - numbers
+    return any(kind in stored_kinds for kind, _ in new_numbers)
 
 
 def _status(entry: Entry) -> str:
@@ -583,9 +617,8 @@ def _overlaps(first: Entry, second: Entry) -> bool:
 
 
 def _targets(entry: Entry, parameter: str) -> set[bytes]:
-    return {
-        record for _, name in entry.references.get(parameter, ()) if (record := to_record(name))
-    }
+    records = [to_record(name) for _, name in entry.references.get(parameter, ())]
+    return {record for record in records if record}
 
 
 def _is_current_allergy(entry: Entry) -> bool:

@@ -316,7 +316,8 @@ class OutsideNames(BlockConsumer):
                     yield self._hash("at", record[-SUFFIX_BYTES:], reported), extent
                 names = identifiers(entry.type, entry.tokens.get("identifier", ()))
                 names += [name._replace(reported=report_time(entry)) for name in names]
-                for holder in person if record in erased else lost:
+                holders = person if record in erased else lost
+                for holder in holders:
                     yield from ((self._hash("in", holder, *name), extent) for name in names)
 
     def _store(self, names: Sequence[tuple[bytes, int, int]], *, is_on_chain: bool) -> None:

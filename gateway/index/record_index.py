@@ -323,26 +323,30 @@ class RecordIndex:
             return
         with self._chain.snapshot() as state:
             extractor = Extractor(self._time_zone)
-            authors = {version.author for version in items}
+            authors = {item.author for item in items}
             members = {author: queries.organization_of_owner(state, author) for author in authors}
             extracted = [
-                (version, _listing(state, version, members[version.author], extractor))
-                for version in items
+                (item, _listing(state, item, members[item.author], extractor)) for item in items
             ]
         withdrawn = set(outdated)
         # Read the state inside the transaction, so that any erasure not seen here runs afterward.
         with self._database.writing() as rows, self._chain.snapshot() as state:
-            current = [pair for pair in extracted if _is_current(state, pair[0], withdrawn)]
+            current = [
+                (item, listing)
+                for item, listing in extracted
+                if _is_current(state, item, withdrawn)
+            ]
             listings = [listing for _, listing in current]
             groups = self.visibility.groups(rows, {listing.group for listing in listings})
             self._index.add(rows, listings, groups)
             for item, listing in current:
-                is_copy = listing.entry is not None and DETAILS_COPY in listing.entry.tokens
+                entry = listing.entry
+                is_copy = entry is not None and DETAILS_COPY in entry.tokens
                 if not is_copy:
                     self._store_person(item)
-                if listing.entry and (listing.public or item.author == self._chain.owner):
-                    self._former.add_unknown(rows, state, listing.entry)
-                if listing.entry is not None and listing.entry.type == "Patient":
+                if entry is not None and (listing.public or item.author == self._chain.owner):
+                    self._former.add_unknown(rows, state, entry)
+                if entry is not None and entry.type == "Patient":
                     owner = owner_of(item.record)
                     self._index.relink(rows, owner, person_of(state, owner).ids)
                 if item.version > 1 and not is_copy:

@@ -303,10 +303,9 @@ class KnownPatients:
         alike = dict.fromkeys(
             (min(ids), max(ids))
             for entries in self._persons.similar_patients()
-            for entry, other in combinations(entries, 2)
-            if entry.person.sex and entry.person.sex == other.person.sex
-            if len(ids := {survivor(state, owner_of(similar.record)) for similar in (entry, other)})
-            == 2
+            for left, right in combinations(entries, 2)
+            if left.person.sex and left.person.sex == right.person.sex
+            if len(ids := {survivor(state, owner_of(entry.record)) for entry in (left, right)}) == 2
             and not are_separated(state, *ids)
         )
         numbered = [Duplicate(*pair, True, differs) for pair, differs in sorted(found.items())]

@@ -552,9 +552,10 @@ def _date(value: Value, zone: tzinfo) -> Iterator[tuple[int, int]]:
             low = start.low if start else OPEN_LOW_MS
             yield low, max(low + 1, end.high if end else OPEN_HIGH_MS)
         events = value.get("event")
-        for event in events if isinstance(events, list) else ():
-            if isinstance(event, str):
-                yield from _date(event, zone)
+        if isinstance(events, list):
+            for event in events:
+                if isinstance(event, str):
+                    yield from _date(event, zone)
         period = _member(value.get("repeat"), "boundsPeriod")
         if isinstance(period, dict) and "repeat" not in period:
             yield from _date(period, zone)

@@ -214,7 +214,10 @@ class _Parser:
         if dot:
             return self._chain(parameter, modifier, rest, value, full_name)
         found = self._comparison(resource_type, parameter, modifier, value, full_name)
-        self._filters += sum(map(len, found.alternatives)) if isinstance(found, Composite) else 1
+        if isinstance(found, Composite):
+            self._filters += sum(map(len, found.alternatives))
+        else:
+            self._filters += 1
         if self._filters > FILTERS_MAX:
             raise SearchProblem(
                 "search.too_many_values",
@@ -306,9 +309,10 @@ class _Parser:
         if not isinstance(operand, ReferenceOperand):
             return [operand]
         any_of = ("Patient",) if parameter.compartment else reference_types(parameter)
+        target_types = (operand.type,) if operand.type else any_of
         found: list[Operand] = [
             ReferenceOperand(target_type, fhir_id)
-            for target_type in ((operand.type,) if operand.type else any_of)
+            for target_type in target_types
             if (fhir_id := self._id_of(target_type, operand.name)) != operand.name
         ]
         return found or [operand]

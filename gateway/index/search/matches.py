@@ -81,7 +81,10 @@ class Matches:
         walked = shortest or next(candidate for candidate in long if candidate[1].ordered)
         plans = self._plans(resource_type, *whole)
         self._whole += plans
-        self._walked += plans if walked is whole else self._plans(resource_type, *walked)
+        if walked is whole:
+            self._walked += plans
+        else:
+            self._walked += self._plans(resource_type, *walked)
 
     def _plans(self, resource_type: str, listed: Criterion | None, source: Source) -> list[_Plan]:
         return [self._plan(resource_type, listed, part) for part in source.parts or (source,)]

@@ -269,7 +269,8 @@ class Search:
             earlier = (
                 "SELECT v.id, v.record, v.version, v.deleted FROM history v"
                 + sql.join("resource", "r", "r.record = v.record")
-                + f" WHERE v.type = {sql.bind(resource_type)} AND {sql.permits('r')} AND {is_visible}"
+                + f" WHERE v.type = {sql.bind(resource_type)} AND {sql.permits('r')}"
+                + f" AND {is_visible}"
             )
             for select in (current, earlier):
                 versions = f"({select} AND {within}) versions WHERE ({rest})"
@@ -480,10 +481,10 @@ def _parameters(sql: Statements, include: Include, target: str) -> dict[Link, tu
 
 def _followed(include: Include) -> Iterator[tuple[str, Parameter]]:
     """Yields (resource type, parameter) for each reference parameter that `include` follows."""
-    for source in (include.source,) if include.source else sorted(TYPES):
-        for parameter in (
-            [include.parameter] if include.parameter else parameters_of(source).values()
-        ):
+    sources = [include.source] if include.source else sorted(TYPES)
+    for source in sources:
+        followed = [include.parameter] if include.parameter else parameters_of(source).values()
+        for parameter in followed:
             if parameter.kind == "reference":
                 yield source, parameter
 

@@ -331,7 +331,8 @@ class RowBuilder:
         terms: set[Values] = {(keys.type(entry.type), 0)}
         for name, tokens in (without_repeats(entry.type, entry.tokens) | entry.identifiers).items():
             is_for_recalls = name.startswith((RECALLED, USED_IDENTIFIER))
-            terms |= self._codes("" if is_for_recalls else entry.type, name, tokens)
+            resource_type = "" if is_for_recalls else entry.type
+            terms |= self._codes(resource_type, name, tokens)
             if (entry.type, name) in BASES:
                 # A search by code system would otherwise have to skip most rows as duplicates.
                 repeated = entry.tokens.get(BASES[entry.type, name], ())

@@ -300,7 +300,9 @@ class Provider:
         return claims
 
     def _decode_signed(self, id_token: str) -> dict[str, Any] | None:
-        for jwk in self._key_set.keys if self._key_set else ():
+        if not self._key_set:
+            return None
+        for jwk in self._key_set.keys:
             try:
                 # A provider need not say which algorithm a key is for.
                 algorithm = jwt.get_unverified_header(id_token)["alg"]
@@ -344,7 +346,8 @@ def _with_query(endpoint: str, query: Mapping[str, str]) -> str:
 def _claim(claims: Mapping[str, Any], name: str) -> Any:
     """Returns the claim with this name or dotted path (`realm_access.roles`), or None."""
     found: Any = claims
-    for part in [name] if name in claims else name.split("."):
+    path = [name] if name in claims else name.split(".")
+    for part in path:
         found = found.get(part) if isinstance(found, dict) else None
     return found
 

@@ -216,7 +216,9 @@ class StaffSessions:
         """Returns how many more milliseconds the ledger will accept `signing_key`."""
         chain = self._chain
         entry = await chain.in_thread(lambda: queries.principal(chain.state, principal))
-        for key in entry.signing_keys if entry and not entry.blocked else ():
+        if not entry or entry.blocked:
+            return 0
+        for key in entry.signing_keys:
             if key.public_key == signing_key:
                 return max(0, (key.valid_until_ms or 0) - self._chain.next_block_ms())
         return 0
