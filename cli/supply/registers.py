@@ -180,8 +180,8 @@ def _changes(*, no_expiry: bool, intake: bool, **given: Any) -> dict[str, Any]:
     """Converts the options of `supply product register` to fields of the ledger action that
     registers the product, omitting options not given. `no_expiry` allows packs without an expiry
     date, and `intake` lets members bring in packs from suppliers outside the consortium."""
-    given["packs_expire"] = False if no_expiry else None
-    given["intake"] = intake or None
+    packs_expire = False if no_expiry else None
+    given |= {"packs_expire": packs_expire, "intake": intake or None}
     return {
         name: round(value * _UNITS_MS[name]) if name in _UNITS_MS else value
         for name, value in given.items()
