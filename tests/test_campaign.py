@@ -1,4 +1,4 @@
-"""Hypothesis generates the same inputs in every run of the suite."""
+"""Hypothesis repeats its inputs in every run, and the upgrade campaign notices a loss."""
 
 import sys
 from pathlib import Path
@@ -7,6 +7,8 @@ from types import ModuleType
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+
+from tests.upgrade.campaign import differences
 
 
 def drawn() -> list[int]:
@@ -30,3 +32,27 @@ def test_inputs_do_not_depend_on_imported_modules(
     module.__file__ = str(path)
     monkeypatch.setitem(sys.modules, path.stem, module)
     assert drawn() == before
+
+
+@pytest.mark.parametrize(
+    ("name", "after", "is_allowed"),
+    [
+        ("versions", {"a": {"value": 1}}, True),
+        ("versions", {"a": {"value": 2}}, False),
+        ("versions", {"a": {"value": 1, "new": 2}}, False),
+        ("consents", {"a": {"value": 1, "new": 2}}, True),
+        ("consents", {"a": {}}, False),
+        ("consents", {"a": {"value": 1}, "b": {}}, False),
+        ("accesses", {"a": {"value": 1}, "b": {}}, True),
+        ("accesses", {"b": {}}, False),
+    ],
+)
+def test_an_upgrade_may_add_only_response_fields_and_accesses(
+    name: str, after: dict[str, object], is_allowed: bool
+) -> None:
+    problems = list(differences({name: {"a": {"value": 1}}}, {name: after}))
+    assert (not problems) == is_allowed
+
+
+def test_an_empty_collection_proves_nothing() -> None:
+    assert list(differences({"events": {}}, {"events": {}})) == ["events: nothing to compare"]

@@ -1,4 +1,4 @@
-"""Upgrades four hosts under load by the operator's guide. See `scripts/campaign upgrade`."""
+"""Upgrades four hosts under load by the operator's guide. See `scripts/campaign rolling`."""
 
 import json
 import logging
