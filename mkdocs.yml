@@ -4,6 +4,7 @@ strict: true
 hooks: [docs/hooks.py]
 exclude_docs: |
   hooks.py
+  generated/
   __pycache__/
 not_in_nav: adr/0*.md
 

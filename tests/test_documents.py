@@ -9,7 +9,7 @@ from typing import Final
 
 import pytest
 
-from docs.hooks import LABEL, NUMBER, NUMBERED_PAGES, marked_tests
+from docs.generated.evidence import LABEL, NUMBER, NUMBERED_PAGES, marked_tests
 from tests.support.guarantees import command_or_request_required, is_end_to_end
 
 ROOT: Final = Path(__file__).parents[1]
