@@ -51,7 +51,8 @@ def data_files(root: Path) -> dict[Path, str]:
     # Download tools link to files in subfolders, which must not be read twice.
     found = {file.resolve() for file in _files_below(root) if _DATA.fullmatch(file.name)}
     return {
-        it: str(it.relative_to(root)) if root in it.parents else it.name for it in sorted(found)
+        file: str(file.relative_to(root)) if root in file.parents else file.name
+        for file in sorted(found)
     }
 
 
@@ -158,7 +159,8 @@ def _entries(stream: BufferedIOBase, envelope: bytearray) -> Iterator[bytes]:
                 open_string = found[2] + found[3]
             if is_in_entries and depth == 2:
                 envelope += piece.strip(b"{[, \t\r\n")[: RESOURCE_BYTES_MAX + 1 - len(envelope)]
-                entry += bracket if bracket in (b"{", b"[") else b""
+                if bracket in (b"{", b"["):
+                    entry += bracket
             elif len(target := entry if is_in_entries else envelope) <= RESOURCE_BYTES_MAX:
                 target += piece
             if bracket in (b"{", b"["):

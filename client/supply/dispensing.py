@@ -43,13 +43,15 @@ def patients_of(
     (patient tag, event ID) of each number, and `keys` are the secrets that may have been used."""
     found: dict[int, str] = {}
     # An export can pad the IDs, whereas HTTP strips the header that named the patient.
-    patients = [*patients, *(bare for it in patients if (bare := it.strip()) != it)]
+    patients = [*patients, *(bare for patient in patients if (bare := patient.strip()) != patient)]
     for key in keys:
         wanted: dict[bytes, list[int]] = {}
         for number in events.keys() - found.keys():
             tag, event_id = events[number]
             wanted.setdefault(_cipher(key, event_id).decryptor().update(tag), []).append(number)
-        for patient in patients if wanted else ():
+        if not wanted:
+            continue
+        for patient in patients:
             for number in wanted.get(_hashed(key, patient), ()):
                 found[number] = patient
     return found

@@ -124,10 +124,10 @@ def validate_envelope(bundle: Resource) -> tuple[Issue, ...]:
     envelope = dict(bundle)
     if isinstance(entries, list):
         envelope["entry"] = [
-            {**each, "resource": _PLACEHOLDER}
-            if isinstance(each, dict) and isinstance(each.get("resource"), dict)
-            else each
-            for each in entries
+            {**entry, "resource": _PLACEHOLDER}
+            if isinstance(entry, dict) and isinstance(entry.get("resource"), dict)
+            else entry
+            for entry in entries
         ]
     walk = _Walk(BundleScope(), memo_depth=1)
     walk.resource(envelope, type_definition("Bundle"), "Bundle", 0)
@@ -193,7 +193,7 @@ class _Walk:
             self._cardinality(value, definition, path)
         if "class" in value:
             self._codings(value, definition, path)
-        if self.issues and any(each.reason in _UNREAD for each in self.issues[before:]):
+        if self.issues and any(issue.reason in _UNREAD for issue in self.issues[before:]):
             return
         if definition.is_resource or has_invariants(definition.name):
             self._invariants(value, definition, path)
@@ -387,7 +387,7 @@ class _Walk:
                 self._report("required", "fhir.missing", "missing", f"{path}.{element.path}")
         for choice, names in definition.choices.items():
             given = names.intersection(value)
-            if len(given) > 1 and len({each.removeprefix("_") for each in given}) > 1:
+            if len(given) > 1 and len({field_name.removeprefix("_") for field_name in given}) > 1:
                 self._report(
                     "structure",
                     "fhir.several_choices",
@@ -409,7 +409,9 @@ class _Walk:
 
     def _concept(self, value: Value, binding: Mapping[str, frozenset[str]], path: str) -> None:
         codings = value.get("coding") if isinstance(value, dict) else None
-        for coding in codings if isinstance(codings, list) else []:
+        if not isinstance(codings, list):
+            codings = []
+        for coding in codings:
             if isinstance(coding, dict) and any(
                 coding.get("system") == system and _is_one_of(coding, codes)
                 for system, codes in binding.items()
@@ -455,7 +457,9 @@ def _has_extension(extensions: Value, index: int) -> bool:
 
 def _contained_ids(resource: Resource) -> Iterator[str]:
     contained = resource.get("contained")
-    for each in contained if isinstance(contained, list) else []:
-        found = each.get("id") if isinstance(each, dict) else None
+    if not isinstance(contained, list):
+        return
+    for inner in contained:
+        found = inner.get("id") if isinstance(inner, dict) else None
         if isinstance(found, str):
             yield found

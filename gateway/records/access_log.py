@@ -114,7 +114,7 @@ class AccessLogger:
                     await self._send_next()
         finally:
             if not call.is_done:
-                self._waiting = [each for each in self._waiting if each.call is not call]
+                self._waiting = [waiting for waiting in self._waiting if waiting.call is not call]
         return tuple(_outcome(entry) for entry in call.entries)
 
     async def _send_next(self) -> None:
@@ -140,8 +140,10 @@ class AccessLogger:
         batch: list[_Entry] = []
         self._waiting = _round_robin(self._waiting)
         for entry in self._waiting:
-            weight, size = weight - entry.weight, size - entry.size
-            if batch and (min(weight, size) < 0 or len(batch) == parameters.actions_max):
+            weight -= entry.weight
+            size -= entry.size
+            is_full = weight < 0 or size < 0 or len(batch) == parameters.actions_max
+            if batch and is_full:
                 break
             batch.append(entry)
         del self._waiting[: len(batch)]
@@ -217,7 +219,7 @@ def _round_robin(entries: Sequence[_Entry]) -> list[_Entry]:
     for entry in entries:
         counts[entry.claim.actor] += 1
         numbered.append((counts[entry.claim.actor], entry))
-    return [entry for _, entry in sorted(numbered, key=lambda each: each[0])]
+    return [entry for _, entry in sorted(numbered, key=lambda pair: pair[0])]
 
 
 def _outcome(entry: _Entry) -> Outcome:

@@ -71,8 +71,9 @@ class Inputs:
         ]
 
     def _url(self, page: str | None) -> str:
-        pairs = sorted(each for each in self.values.items() if each[0] != PAGE)
-        pairs += [] if page is None else [(PAGE, page)]
+        pairs = sorted(pair for pair in self.values.items() if pair[0] != PAGE)
+        if page is not None:
+            pairs.append((PAGE, page))
         query = urlencode(pairs, quote_via=quote, safe=",:|/")
         return f"{self.path}?{query}".removesuffix("?")
 

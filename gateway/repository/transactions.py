@@ -115,8 +115,10 @@ class Transaction:
         are none. With `expects_new`, creating a Patient who turns out to exist is a lost race.
         With `key_use`, the transaction uses up that idempotency key.
         Blocking. Raises `FhirProblem` (413) if the entries have too many conditions."""
-        self._context, self._store = context, context.store
-        self._mark, self._expects_new = mark, expects_new
+        self._context = context
+        self._store = context.store
+        self._mark = mark
+        self._expects_new = expects_new
         self._key_use = key_use
         self._is_stored = False
         """Whether an earlier attempt with the same idempotency key has been committed."""
@@ -166,16 +168,17 @@ class Transaction:
     def _repeat_name(self) -> bytes | None:
         """Returns the name that this write shares with its retries, which wait for it and reuse its
         seed. Returns None for plain creates, because each repeat of those is a new write."""
-        context, entries = self._context, self._entries
+        context = self._context
+        entries = self._entries
         if self._is_repeatable:
             return context.random_for(entries[0])(16) if entries else None
-        methods = {each.request.method for each in entries if each.request}
+        methods = {entry.request.method for entry in entries if entry.request}
         if context.token is None and methods == {"POST"}:
             return None
         name = sha256(context.requester.principal)
-        for each in entries:
-            name.update(msgpack.encode(each.request))
-            name.update(canonical(each.resource))
+        for entry in entries:
+            name.update(msgpack.encode(entry.request))
+            name.update(canonical(entry.resource))
         return name.digest()
 
     def _random_for(self, entry: Entry, owner: bytes = b"") -> Random:
@@ -195,27 +198,34 @@ class Transaction:
         if self._conditions:
             found = await match_entries(context, self._entries, self._conditions, self._patients)
         async with self._logging_rejections():
-            await context.in_thread(partial(self._decide, found))
+            changes = await context.in_thread(partial(self._decide, found))
             if not self._is_stored:
                 steps = [result.step for result in self._results.values()]
                 await check_nothing_dropped(context, steps)
             await self._check_dangling()
-            await self._describe_shared_drugs()
-            self.changes = [await self._with_displays(change) for change in self.changes]
-            self.changes = [await self._with_citation(each) for each in self.changes]
-            await self._drop_unchanged()
-            await self._drop_stale_imports()
-            self._drop_repeated()
+
+            # The content must be final before it is compared with the stored content.
+            changes = await self._describe_shared_drugs(changes)
+            changes = [await self._with_displays(change) for change in changes]
+            changes = [await self._with_citation(change) for change in changes]
+
+            changes = await self._drop_unchanged(changes)
+            changes = await self._drop_stale_imports(changes)
+            changes = self._drop_repeated(changes)
+            self.changes = changes
+
             sealed = {
-                it.record: (it.destination, it.content) for it in self.changes if it.destination
+                change.record: (change.destination, change.content)
+                for change in changes
+                if change.destination
             }
             self._moves = Moves(context, sealed)
-            await self._moves.prepare({change.record: change.step for change in self.changes})
+            await self._moves.prepare({change.record: change.step for change in changes})
 
     @property
     def may_be_erased(self) -> bool:
         """Whether the plan depends on the erased names, which a restored database may lack."""
-        is_named = any("identifier" in (each.resource or ()) for each in self._entries)
+        is_named = any("identifier" in (entry.resource or ()) for entry in self._entries)
         return is_named or self._context.caller.is_service
 
     @property
@@ -228,28 +238,40 @@ class Transaction:
         errors of `RecordWriter.write`."""
 
         def compose(draft: Draft) -> None:
-            for each in self.changes:
-                _add(draft, each)
+            for change in self.changes:
+                _add(draft, change)
             self._moves.add_to(draft)
             for _, request in self._requests:
                 draft.builder.add(request)
             if self._mark is not None:
-                self._mark(draft.builder, [each.record for each in self.changes])
+                self._mark(draft.builder, [change.record for change in self.changes])
             if self._key_use is not None:
                 for action in self._store.used_keys.actions(self._key_use):
                     draft.builder.add(action)
 
-        moving, limits = self._moves.moving, self._store.chain.parameters()
-        targets = [each.destination for each in self.changes] + [to for to, _ in moving]
-        copies = [each.copy for each in self.changes if each.copy]
+        moving = self._moves.moving
+        limits = self._store.chain.parameters()
+        copies = [change.copy for change in self.changes if change.copy]
+
+        targets = [change.destination for change in self.changes]
+        targets += [destination for destination, _ in moving]
         targets += [copy.destination for copy in copies]
-        destinations = [to for to in targets if to and not self._patients.is_new(to.owner)]
+        # A new patient's keys are made in this transaction, so the writer need not look for them.
+        destinations = [
+            target for target in targets if target and not self._patients.is_new(target.owner)
+        ]
+
         room = min(limits.actions_max, limits.attachments_max) // 4
-        is_small = not moving and len(self.changes) + len(copies) + len(self._requests) <= room
-        size = sum(sealed_size(len(each.content)) for each in self.changes)
-        if self._step_aside and (moving or size > limits.inline_attachment_bytes_max):
-            steps = [each.step for each in self.changes]
-            self._step_aside(await self._context.in_thread(partial(changed_topics, steps)))
+        write_count = len(self.changes) + len(copies) + len(self._requests)
+        is_small = not moving and write_count <= room
+
+        size = sum(sealed_size(len(change.content)) for change in self.changes)
+        may_be_slow = bool(moving) or size > limits.inline_attachment_bytes_max
+        if self._step_aside and may_be_slow:
+            steps = [change.step for change in self.changes]
+            topics = await self._context.in_thread(partial(changed_topics, steps))
+            self._step_aside(topics)
+
         async with self._logging_rejections():
             written = await self._store.writer.write(
                 destinations,
@@ -258,7 +280,7 @@ class Transaction:
                 patients=self._patients.new,
                 token=self._context.token,
                 seed=self._seed,
-                has_room=is_small and any(each.category for each in destinations),
+                has_room=is_small and any(destination.category for destination in destinations),
             )
         return written.committed.height
 
@@ -268,10 +290,9 @@ class Transaction:
         header = self._store.chain.header(height)
         assert header is not None, "a committed block is missing from the store"
         try:
-            deleted = [each.record for each in self.changes if each.step.action == "delete"]
-            self._store.record_index.add(
-                self._index_items(self.changes, header.timestamp_ms), deleted
-            )
+            deleted = [change.record for change in self.changes if change.step.action == "delete"]
+            items = self._index_items(self.changes, header.timestamp_ms)
+            self._store.record_index.add(items, deleted)
             if self._key_use is not None:
                 self._store.used_keys.add(self._key_use.values)
         except (Busy, OSError) as failure:
@@ -280,8 +301,8 @@ class Transaction:
                 "a committed write will be indexed once the database recovers",
                 extra={"exception": type(failure).__name__},
             )
-        for each in self.changes:
-            self._results[each.step.entry.index] = _written_result(each, header.timestamp_ms)
+        for change in self.changes:
+            self._results[change.step.entry.index] = _written_result(change, header.timestamp_ms)
         for step, request in self._requests:
             stored = ledger_resources.requested_consent(self._context, request)
             fhir_id = str(stored.resource["id"])
@@ -293,26 +314,29 @@ class Transaction:
         """Returns the result of each entry, in bundle order."""
         return [self._results[index] for index in sorted(self._results)]
 
-    def _decide(self, found: Mapping[Lookup, Sequence[str]]) -> None:
-        """Plans the changes, given the ids that each condition has `found`."""
+    def _decide(self, found: Mapping[Lookup, Sequence[str]]) -> list[_Change]:
+        """Returns the changes, given the ids that each condition has `found`."""
         # Names and patients come from the index. The snapshot follows, so that it has them all.
         earlier = naming.check_unused(self._store, self._entries)
         check_not_deleted(self._context, self._names, earlier)
         if found:
-            for each in self._entries:
-                self._patients.check_references(each, found)
+            for entry in self._entries:
+                self._patients.check_references(entry, found)
         planned = plan(
             self._entries, found, self._assign, self._patients, self._context.caller.base
         )
         with self._store.chain.snapshot() as state:
             naming.check_not_erased(self._context, state, planned.steps)
             self._check_external_references(state, planned)
-            self._add_changes(StoredRecords(self._store, state, earlier), planned.steps)
-            naming.check_may_set(self._context, state, {it.record: it.step for it in self.changes})
-        self._check_expected_patient(self.changes)
-        self._check_deletions(self.changes)
-        _check_identifiers(self.changes)
-        self._results = {each.entry.index: _unwritten_result(each) for each in planned.steps}
+            stored = StoredRecords(self._store, state, earlier)
+            changes = self._changes_of(stored, planned.steps)
+            steps_by_record = {change.record: change.step for change in changes}
+            naming.check_may_set(self._context, state, steps_by_record)
+        self._check_expected_patient(changes)
+        self._check_deletions(changes)
+        _check_identifiers(changes)
+        self._results = {step.entry.index: _unwritten_result(step) for step in planned.steps}
+        return changes
 
     async def _check_dangling(self) -> None:
         """Rejects an update that adds a reference to a nonexistent resource. A broken reference
@@ -326,21 +350,32 @@ class Transaction:
             if not isinstance(stored, Opened):
                 raise stored
             kept = await self._context.in_thread(partial(_stored_references, stored))
-            missing += [it for it in wanted if (it.type, it.id, it.version) not in kept]
+            missing += [
+                reference
+                for reference in wanted
+                if (reference.type, reference.id, reference.version) not in kept
+            ]
         _reject_unknown(missing)
 
-    async def _describe_shared_drugs(self) -> None:
-        written = {each.record: each.step.resource for each in self.changes}
+    async def _describe_shared_drugs(self, changes: list[_Change]) -> list[_Change]:
+        """Returns `changes` with a description of each shared drug that they refer to."""
+        written = {change.record: change.step.resource for change in changes}
         state = self._store.chain.state
-        for index, each in enumerate(self.changes):
-            posted = each.step.resource
-            resource = posted and await with_shared_drug(self._context, posted, written)
-            if resource != posted:
-                change = replace(each, content=canonical(resource), described=resource)
-                if stored := queries.record(state, each.record):
-                    compare = partial(self._compared_by_size, change, stored)
-                    change = await self._context.in_thread(compare)
-                self.changes[index] = change
+        described = list(changes)
+        for index, original in enumerate(changes):
+            posted = original.step.resource
+            if not posted:
+                continue
+            resource = await with_shared_drug(self._context, posted, written)
+            if resource == posted:
+                continue
+            change = replace(original, content=canonical(resource), described=resource)
+            stored = queries.record(state, change.record)
+            if stored is not None:
+                compare = partial(self._compared_by_size, change, stored)
+                change = await self._context.in_thread(compare)
+            described[index] = change
+        return described
 
     async def _with_displays(self, change: _Change) -> _Change:
         """Returns `change` with the stored displays that its writer could not see, and so could not
@@ -378,54 +413,59 @@ class Transaction:
     def _compared_by_size(self, update: _Change, stored: RecordEntry) -> _Change:
         """Sets `may_be_unchanged` if `update` may be as long as the `stored` version. A caller
         without a read scope may compare only what they wrote themselves."""
-        chain, caller = self._store.chain, self._context.caller
+        caller = self._context.caller
         may_compare = (
             caller.may("r", update.step.type) or stored.actor == caller.requester.principal
         )
-        size = chain.content_size(stored)
+        size = self._store.chain.content_size(stored)
         is_alike = not update.moves and size == sealed_size(len(update.content))
-        # Most records have the same padded size, so the index is asked about the exact length.
-        is_alike = is_alike and not self._store.record_index.has_other_size(
-            update.record, stored.version, len(update.content)
-        )
+        if is_alike:
+            # Most records have the same padded size, so the index is asked about the exact length.
+            index = self._store.record_index
+            is_alike = not index.has_other_size(update.record, stored.version, len(update.content))
         return replace(update, may_be_unchanged=may_compare and is_alike)
 
-    async def _drop_unchanged(self) -> None:
-        """Drops the updates that change nothing. The comparison reveals the stored content, so it
-        is a read. Records that the caller may not read count as changed."""
-        updates = [each for each in self.changes if each.may_be_unchanged]
+    async def _drop_unchanged(self, changes: list[_Change]) -> list[_Change]:
+        """Returns `changes` without the updates that change nothing. The comparison reveals the
+        stored content, so it is a read. Records that the caller may not read count as changed."""
+        updates = [change for change in changes if change.may_be_unchanged]
         if not updates:
-            return
-        outcomes = await self._context.read_stored([(each.record, None) for each in updates])
-        unchanged = {
-            each.step.entry.index: _written_result(
-                replace(each, version=stored.entry.version), stored.entry.timestamp_ms
-            )
-            for each, stored in zip(updates, outcomes, strict=True)
-            if isinstance(stored, Opened)
-            and (stored.content, stored.entry.version) == (each.content, each.version - 1)
-        }
+            return changes
+        outcomes = await self._context.read_stored([(update.record, None) for update in updates])
+        unchanged: dict[int, StepResult] = {}
+        for update, stored in zip(updates, outcomes, strict=True):
+            if not isinstance(stored, Opened):
+                continue
+            is_previous_version = stored.entry.version == update.version - 1
+            if is_previous_version and stored.content == update.content:
+                as_stored = replace(update, version=stored.entry.version)
+                result = _written_result(as_stored, stored.entry.timestamp_ms)
+                unchanged[update.step.entry.index] = result
         self._results |= unchanged
-        self.changes = [each for each in self.changes if each.step.entry.index not in unchanged]
+        return [change for change in changes if change.step.entry.index not in unchanged]
 
-    async def _drop_stale_imports(self) -> None:
-        """Drops the imported changes that could undo a later one. Their status is 304."""
-        planned = tuple(self.changes)
-        for each in planned:
-            if await is_stale(self._context, each.step.entry, each.record, each.version - 1):
-                self._results[each.step.entry.index] = StepResult(each.step, 304, each.step.id)
-                self.changes.remove(each)
-        if len(self.changes) < len(planned):  # What stays may refer to what is still deleted.
-            await self._context.in_thread(partial(self._check_deletions, self.changes))
+    async def _drop_stale_imports(self, changes: list[_Change]) -> list[_Change]:
+        """Returns `changes` without the imported ones that could undo a later change. Their status
+        is 304."""
+        kept = list(changes)
+        for change in changes:
+            step = change.step
+            if await is_stale(self._context, step.entry, change.record, change.version - 1):
+                self._results[step.entry.index] = StepResult(step, 304, step.id)
+                kept.remove(change)
+        if len(kept) < len(changes):  # What stays may refer to what is still deleted.
+            await self._context.in_thread(partial(self._check_deletions, kept))
+        return kept
 
-    def _drop_repeated(self) -> None:
-        """Drops the updates and deletes of a write that is stored already, because they could undo
-        later changes. Raises `FhirProblem` (422) if it would create anything now."""
+    def _drop_repeated(self, changes: list[_Change]) -> list[_Change]:
+        """Returns `changes`, or none if the write is stored already, because its updates and
+        deletes could undo later changes. Raises `FhirProblem` (422) if such a repeat would create
+        anything now."""
         if not self._is_stored:
-            return
-        if self._requests or any(change.step.action == "create" for change in self.changes):
+            return changes
+        if self._requests or any(change.step.action == "create" for change in changes):
             raise key_reused()
-        self.changes = []
+        return []
 
     @asynccontextmanager
     async def _logging_rejections(self) -> AsyncIterator[None]:
@@ -434,7 +474,7 @@ class Transaction:
             yield
         except FhirProblem, Rejected, Denied, Erased:
             if self._context.read_unlogged is None:
-                await self._context.logged({owner_of(each) for each in self._revealed})
+                await self._context.logged({owner_of(record) for record in self._revealed})
                 self._context.omitted.raise_if_unavailable()
             raise
 
@@ -455,16 +495,16 @@ class Transaction:
         new = self._new_record(entry, chosen)
         if self._is_repeatable:
             state = decoded(self._store.chain.state)
-            for each in person_of(state, chosen).merged(
-                chosen
-            ):  # The patient may have been merged since.
-                record = new if each == chosen else self._new_record(entry, each)
+            # The patient may have been merged since.
+            for patient_id in person_of(state, chosen).merged(chosen):
+                record = new if patient_id == chosen else self._new_record(entry, patient_id)
                 if queries.record(state, record) is not None:
                     return record_id(record)
         return record_id(new)
 
     def _new_record(self, entry: Entry, owner: bytes) -> bytes:
-        request, random = entry.request, self._random_for(entry, owner)
+        request = entry.request
+        random = self._random_for(entry, owner)
         if request is not None and request.new_client_id is not None:
             name = (request.type, request.new_client_id)
             return client_ids.new_record(self._store, owner, *name, random)
@@ -483,36 +523,43 @@ class Transaction:
                 return self._store.chain.owner
 
     def _check_external_references(self, state: DecodedState, planned: Plan) -> None:
-        updates = {each.entry.index: each for each in planned.steps if each.action == "update"}
+        updates = {step.entry.index: step for step in planned.steps if step.action == "update"}
         missing = []
-        for each in planned.external:
-            if self._target_exists(state, each):
+        for reference in planned.external:
+            if self._target_exists(state, reference):
                 continue
-            if each.entry in updates and (record := self._record_of(updates[each.entry])):
-                self._dangling.setdefault(record, []).append(each)
+            update = updates.get(reference.entry)
+            record = None if update is None else self._record_of(update)
+            if record:
+                self._dangling.setdefault(record, []).append(reference)
             else:
-                missing.append(each)
+                missing.append(reference)
         _reject_unknown(missing)
 
     def _check_deletions(self, changes: Sequence[_Change]) -> None:
         """Rejects deleting a record that this organization's records would still refer to. Records
         that the caller may not read do not count, because the rejection would reveal them."""
-        deletions = [each for each in changes if each.step.action == "delete"]
+        deletions = [change for change in changes if change.step.action == "delete"]
         if not deletions:
             return
-        changed = {each.record for each in changes}
-        used = {one for each in changes for one in referenced_records(each.step.resource)}
-        author, limit = self._store.chain.owner, len(changed) + 1
+        changed = {change.record for change in changes}
+        used: set[str] = set()
+        for change in changes:
+            used.update(referenced_records(change.step.resource))
+        author = self._store.chain.owner
+        limit = len(changed) + 1
         with self._store.record_index.view(self._context.requester) as view:
-            for each in deletions:
-                fhir_id, where = record_id(each.record), each.step.entry.request_expression("url")
+            for deletion in deletions:
+                fhir_id = record_id(deletion.record)
+                where = deletion.step.entry.request_expression("url")
                 stored = view.referrers(fhir_id, author, limit)
                 if fhir_id in used or not changed.issuperset(stored):
                     text = "other resources of this organization refer to the resource"
                     fix = "update or delete them first, or in the same transaction"
                     raise problem(409, "reference.in_use", text, where, code="conflict", fix=fix)
-                possible = view.referrers(owner_of(each.record).hex(), author, limit)
-                if other := next((it for it in possible if it not in changed), None):
+                possible = view.referrers(owner_of(deletion.record).hex(), author, limit)
+                other = next((referrer for referrer in possible if referrer not in changed), None)
+                if other:
                     name = record_id(other)
                     text = f"the resource {name} has too many references to rule out this one"
                     fix = "split, update or delete that resource in the same transaction"
@@ -533,25 +580,22 @@ class Transaction:
             return False
         return not self._has_other_type(record, external.type)
 
-    def _add_changes(self, stored: StoredRecords, steps: tuple[Step, ...]) -> None:
+    def _changes_of(self, stored: StoredRecords, steps: tuple[Step, ...]) -> list[_Change]:
+        """Returns the changes that `steps` make, and adds their access requests to `_requests`."""
         state = stored.state
-        written = {
-            record: step
-            for step in steps
-            if step.action in {"create", "update"} and (record := self._record_of(step))
-        }
+        written = self._steps_by_written_record(steps)
         now_ms = self._store.chain.clock.wall_ms()
         chosen = categories(written, self._store.category_rules, stored, now_ms)
         _check_put_creates(steps)
+        changes: list[_Change] = []
         for step in steps:
             if step.resource is not None and is_ledgers(step.resource):
-                self._requests.append(
-                    (step, ledger_resources.to_access_request(self._context, step))
-                )
+                request = ledger_resources.to_access_request(self._context, step)
+                self._requests.append((step, request))
             elif step.action == "create":
                 created = self._creation(step, chosen)
                 if not self._is_repeatable or queries.record(state, created.record) is None:
-                    self.changes.append(created)
+                    changes.append(created)
             elif step.action == "keep":
                 self._patients.check_found(step)
                 if self._expects_new:
@@ -559,8 +603,17 @@ class Transaction:
             elif step.action in {"update", "delete"} and step.id is not None:
                 change = self._revision(state, step, chosen)
                 if change is not None:
-                    self.changes.append(change)
-        self.changes = [_with_copy(stored, each, chosen) for each in self.changes]
+                    changes.append(change)
+        return [_with_copy(stored, change, chosen) for change in changes]
+
+    def _steps_by_written_record(self, steps: Sequence[Step]) -> dict[bytes, Step]:
+        written: dict[bytes, Step] = {}
+        for step in steps:
+            if step.action in {"create", "update"}:
+                record = self._record_of(step)
+                if record:
+                    written[record] = step
+        return written
 
     def _check_expected_patient(self, changes: Sequence[_Change]) -> None:
         """Rejects a write for anyone but the patient whom the caller expects, if any."""
@@ -569,11 +622,11 @@ class Transaction:
             return
         patient = to_pseudonym(named)
         expected = None if patient is None else self._patients.person(patient)
-        for each in changes:
-            if expected is None or self._patients.person(owner_of(each.record)) != expected:
+        for change in changes:
+            if expected is None or self._patients.person(owner_of(change.record)) != expected:
                 text = "the resource does not belong to the patient whom the request names"
                 fix = "correct the resource's subject or the patient's pseudonym"
-                where = each.step.entry.resource_expression
+                where = change.step.entry.resource_expression
                 raise problem(409, "patient.another_person", text, where, fix=fix)
 
     def _creation(self, step: Step, chosen: Mapping[bytes, bytes | None]) -> _Change:
@@ -687,17 +740,18 @@ class Transaction:
         return found[0] if found else None
 
     def _index_items(self, changes: Sequence[_Change], updated_ms: int) -> list[IndexItem]:
-        written = [each for each in changes if each.step.action != "delete"]
+        written = [change for change in changes if change.step.action != "delete"]
         with self._store.chain.snapshot() as state:
-            targets = {each.record: target_of(state, each.record) for each in written}
-        item: list[IndexItem] = []
-        for each in written:
-            target, resource = targets[each.record], each.described or each.step.resource
+            targets = {change.record: target_of(state, change.record) for change in written}
+        items: list[IndexItem] = []
+        for change in written:
+            target = targets[change.record]
+            resource = change.described or change.step.resource
             assert target is not None, "a committed record is missing from the state"
             assert resource is not None, "a written resource must have content"
-            version = each.record, each.version, target.category, target.author, updated_ms
-            item.append(IndexItem(*version, resource, len(each.content)))
-        return item
+            version = change.record, change.version, target.category, target.author, updated_ms
+            items.append(IndexItem(*version, resource, len(change.content)))
+        return items
 
 
 def _check_put_creates(steps: Sequence[Step]) -> None:
@@ -705,7 +759,8 @@ def _check_put_creates(steps: Sequence[Step]) -> None:
     describes a patient who is already stored under another id."""
     known = []
     for step in steps:
-        request, place = step.entry.request, step.entry.request_expression
+        request = step.entry.request
+        place = step.entry.request_expression
         assert request is not None, "a validated bundle entry must have a request"
         if request.new_client_id is not None and step.action != "create":
             text = "a Patient with this patient number already exists under a different id"
@@ -721,12 +776,13 @@ def _check_put_creates(steps: Sequence[Step]) -> None:
 def _check_identifiers(changes: Sequence[_Change]) -> None:
     """Rejects a resource with more identifiers than are indexed. It could match any identifier, so
     it would block every such condition on its type."""
-    for each in changes:
-        is_large = each.content.count(b"{") > VALUES_MAX  # This spares most writes the extraction.
-        if is_large and "identifier" in extract(each.step.resource or {}).cut:
+    for change in changes:
+        # Counting braces spares most writes the extraction.
+        is_large = change.content.count(b"{") > VALUES_MAX
+        if is_large and "identifier" in extract(change.step.resource or {}).cut:
             text = "the resource has too many identifiers to index"
             fix = f"keep at most {VALUES_MAX}, or fewer if they are long or have several types"
-            where = f"{each.step.entry.resource_expression}.identifier"
+            where = f"{change.step.entry.resource_expression}.identifier"
             raise problem(422, "search.partly_indexed", text, where, fix=fix)
 
 
@@ -736,7 +792,10 @@ def _stored_references(stored: Opened) -> set[tuple[str, str, str | None] | None
 
 def _reject_unknown(missing: Sequence[ExternalReference]) -> None:
     text = "the referenced resource does not exist on this server"
-    issues = [Issue("not-found", "reference.unknown", text, (each.expression,)) for each in missing]
+    issues = [
+        Issue("not-found", "reference.unknown", text, (reference.expression,))
+        for reference in missing
+    ]
     if (error := problem_for(422, issues)) is not None:
         raise error
 

@@ -239,7 +239,7 @@ class Provider:
         settings, subject = self._settings, self._subject(claims)
         endpoint = (await self._discover()).userinfo_endpoint
         wanted = (settings.roles_claim, settings.name_claim)
-        if endpoint is not None and any(_claim(claims, each) is None for each in wanted):
+        if endpoint is not None and any(_claim(claims, claim) is None for claim in wanted):
             more = await _fetch(
                 settings.proxy,
                 dict[str, Any],
@@ -253,12 +253,12 @@ class Provider:
         for setting, claim in zip(("roles_claim", "name_claim"), wanted, strict=True):
             if _claim(claims, claim) is None:
                 _warn_of_missing(claims, claim, setting)
-        roles, name = (_claim(claims, each) for each in wanted)
+        roles, name = (_claim(claims, claim) for claim in wanted)
         assigned = roles if isinstance(roles, list) else [roles]
         kinds = tuple(
             kind
             for kind, values in settings.roles.items()
-            if any(each in assigned for each in values)
+            if any(value in assigned for value in values)
         )
         name = name if isinstance(name, str) else None
         return Person(subject, claims["sub"], name, kinds, refresh_token)
@@ -300,7 +300,9 @@ class Provider:
         return claims
 
     def _decode_signed(self, id_token: str) -> dict[str, Any] | None:
-        for jwk in self._key_set.keys if self._key_set else ():
+        if not self._key_set:
+            return None
+        for jwk in self._key_set.keys:
             try:
                 # A provider need not say which algorithm a key is for.
                 algorithm = jwt.get_unverified_header(id_token)["alg"]
@@ -330,7 +332,7 @@ class Provider:
             if found.issuer != self._settings.issuer:
                 raise ProviderError("the provider's issuer does not match oidc.issuer")
             if not all(
-                each is None or is_private_url(each) for each in msgspec.structs.astuple(found)
+                url is None or is_private_url(url) for url in msgspec.structs.astuple(found)
             ):
                 raise ProviderError("a provider endpoint does not start with https://")
             self._metadata, self._key_set, self._fetched_s = found, None, self._clock()
@@ -344,7 +346,8 @@ def _with_query(endpoint: str, query: Mapping[str, str]) -> str:
 def _claim(claims: Mapping[str, Any], name: str) -> Any:
     """Returns the claim with this name or dotted path (`realm_access.roles`), or None."""
     found: Any = claims
-    for part in [name] if name in claims else name.split("."):
+    path = [name] if name in claims else name.split(".")
+    for part in path:
         found = found.get(part) if isinstance(found, dict) else None
     return found
 

@@ -160,7 +160,8 @@ def alerts_of(
                 yield from _contained(partial(_patient_alerts, body, index, timestamp_ms, state))
     goods = [index for index, kind in found.items() if kind in GOODS]
     # The result of a rejected transaction refers to one action, so examine them together.
-    for part in [[index] for index in goods] if result.ok else [goods]:
+    parts = [[index] for index in goods] if result.ok else [goods]
+    for part in parts:
         if part:
             yield from _contained(partial(_goods_alerts, body, part, result, state))
 
@@ -213,8 +214,10 @@ def _goods_alerts(
         details = [_Details(rejection.kind, None, rejection.subjects)]
     else:
         details = []
-    for each in details:
-        yield GoodsAlert(each.kind, result.code, each.subject, each.things, body.sender, member)
+    for detail in details:
+        yield GoodsAlert(
+            detail.kind, result.code, detail.subject, detail.things, body.sender, member
+        )
 
 
 def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[bytes, ...]:

@@ -108,7 +108,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
         ApiMetrics(backend.registry),
         registered=registered,
         public_url=public_url,
-        trusted_proxies=[ip_network(each) for each in trusted_proxies],
+        trusted_proxies=[ip_network(proxy) for proxy in trusted_proxies],
         cors_origins=frozenset(cors_origins),
         web_app_url=web_app_url,
         demo_path=demo_path,
@@ -142,8 +142,11 @@ def _resources(route: Route) -> tuple[web.AbstractResource, ...]:
     respond = endpoint(route)
     handler = counted(route, lambda request: request.app[_HANDLE_ERRORS](request, respond))
     router = web.UrlDispatcher()
+    methods: list[str] = [route.method]
+    if route.head:
+        methods.append("HEAD")
     for pattern in (route.pattern, *route.aliases):
-        for method in (route.method, "HEAD") if route.head else (route.method,):
+        for method in methods:
             router.add_route(method, pattern, handler)
     return tuple(router.resources())
 

@@ -31,7 +31,8 @@ class ProductGroups:
         """Reads each new block's keys while the store still remembers them, until canceled.
         Otherwise, most lookups on a busy network would read every product again."""
         tip = self._store.tip()
-        async for height in backend.heights(tip.header.height if tip else 0):
+        tip_height = tip.header.height if tip else 0
+        async for height in backend.heights(tip_height):
             if self._height is not None and height > self._height:
                 await backend.in_thread(self._update)
 
@@ -50,10 +51,10 @@ class ProductGroups:
         if self._height is None:
             return None
         changed = set[bytes]()
-        for each in range(self._height + 1, height + 1):
-            if (keys := self._store.written_keys(each)) is None:
+        for new_height in range(self._height + 1, height + 1):
+            if (keys := self._store.written_keys(new_height)) is None:
                 return None
-            changed.update([it for it in keys if it.startswith(PRODUCT.prefix)])
+            changed.update([key for key in keys if key.startswith(PRODUCT.prefix)])
         return changed
 
     def _assign(self, gtin: str, group: str) -> None:
