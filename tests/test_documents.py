@@ -9,7 +9,7 @@ from typing import Final
 
 import pytest
 
-from docs.generated.evidence import LABEL, NUMBER, NUMBERED_PAGES, marked_tests
+from docs.generated.evidence import LABEL, NUMBER, NUMBERED_PAGES, covered_modules, marked_tests
 from tests.support.guarantees import command_or_request_required, is_end_to_end
 
 ROOT: Final = Path(__file__).parents[1]
@@ -87,16 +87,25 @@ def test_evidence_without_a_command_or_request_fails() -> None:
 
 
 def test_every_privacy_guarantee_has_a_number() -> None:
-    tables = re.findall(r"(?:^\|.*\n)+", read("privacy.md", "compliance.md"), re.MULTILINE)
+    parties = read("privacy.md").split("\n## Who can see what\n")[1].split("\n## ")[0]
+    text = parties + read("competitors.md", "compliance.md")
+    tables = re.findall(r"(?:^\|.*\n)+", text, re.MULTILINE)
     rows = [row for table in tables for row in table.splitlines()[2:]]
-    assert len(rows) > 40
-    assert [row for row in rows if not LABEL.search(row)] == []
+    safeguards = read("safeguards.md").split("\n- ")[1:]
+    assert min(len(rows), len(safeguards)) > 40
+    assert [statement for statement in rows + safeguards if not LABEL.search(statement)] == []
+
+
+def test_evidence_names_only_modules_that_exist() -> None:
+    tests = ["tests/client/crypto/test_content.py::test_a", "tests/test_documents.py::test_b"]
+    assert covered_modules(tests) == ["client/crypto/content.py"]
 
 
 def test_every_guarantee_and_statement_about_validators_or_stolen_keys_has_a_number() -> None:
     text = read("guarantees.md", "hardening.md")
     guarantees = text.split("\n## Guarantees\n")[1].split("\n## ")[0].split("\n- ")[1:]
-    statements = re.split(r"\n\n|\n- ", text)
+    # An indented paragraph continues the list item before it.
+    statements = re.split(r"\n\n(?! )|\n- ", text)
     topics = re.compile(r"validator|quorum|former|stolen|thief|attacker|vote record", re.IGNORECASE)
     relevant = [each for each in statements if topics.search(each) and not each.startswith("#")]
     assert min(len(guarantees), len(relevant)) > 10

@@ -1,15 +1,24 @@
-"""The tests of each numbered statement."""
+"""The tests of each numbered statement, and the modules that they cover."""
 
 import ast
 import re
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from docs.generated import ROOT
 
 SOURCE: Final = "tests/support/guarantees.py"
-NUMBERED_PAGES: Final = ("guarantees.md", "hardening.md", "privacy.md", "compliance.md")
+NUMBERED_PAGES: Final = (
+    "guarantees.md",
+    "hardening.md",
+    "privacy.md",
+    "safeguards.md",
+    "access-log.md",
+    "competitors.md",
+    "erasure.md",
+    "compliance.md",
+)
 NUMBER: Final = r"\b[GLHPC][1-9]\d*\b"
 LABEL: Final = re.compile(rf"\*\*({NUMBER})\*\*")
 """The number at the start of a statement."""
@@ -18,6 +27,7 @@ LABEL: Final = re.compile(rf"\*\*({NUMBER})\*\*")
 def page() -> Iterator[str]:
     yield "# Evidence"
     yield "These tests check each numbered statement. Run one with `scripts/test all FILE::NAME`."
+    yield "The folders under `tests/` mirror the packages, so a test's path leads to the code."
     tests = marked_tests()
     for page in NUMBERED_PAGES:
         title, _, text = (ROOT / "docs" / page).read_text("utf-8").partition("\n")
@@ -25,6 +35,19 @@ def page() -> Iterator[str]:
         for number in LABEL.findall(text):
             yield f'#### <a id="{number}"></a>[{number}](../{page}#{number})'
             yield "\n".join(f"- `{test}`" for test in tests[number])
+            if modules := covered_modules(tests[number]):
+                yield "Modules under test: " + ", ".join(f"`{module}`" for module in modules)
+
+
+def covered_modules(tests: Iterable[str]) -> list[str]:
+    """Returns the paths of the modules after which the files of these test IDs are named."""
+    modules = set()
+    for test in tests:
+        file = test.partition("::")[0]
+        module = file.removeprefix("tests/").replace("/test_", "/")
+        if (ROOT / module).is_file():
+            modules.add(module)
+    return sorted(modules)
 
 
 def marked_tests() -> dict[str, dict[str, str]]:
