@@ -1,7 +1,12 @@
 """The history tree: an RFC 6962 Merkle tree whose leaves are the block hashes, in height order.
 
 Each header has the root of the tree over all earlier blocks, so one trusted header confirms any of
-them without relying on their signatures (ADR 0064).
+them without relying on their signatures.
+
+That matters because a receipt must stay verifiable for longer than its validators' keys stay
+secret. With only parent hashes, linking an old block to a checkpoint would take every header
+between them. The two heights determine the shape of a proof, so it cannot move a block to another
+height. A proof is separate from its receipt, which is issued before the checkpoint exists.
 """
 
 from collections.abc import Iterator

@@ -3,7 +3,7 @@
 The signed bytes are `b"medlock/1" ‖ genesis hash ‖ domain ‖ 0x00 ‖ canonical bytes` (pure Ed25519,
 RFC 8032), so a signature cannot be replayed on another chain or as another kind of message.
 
-A public key or signature starts with the number of its suite. Ed25519 is the only one (ADR 0063).
+A public key or signature starts with the number of its suite. Ed25519 is the only one (ADR 0062).
 """
 
 from enum import Enum

@@ -2,6 +2,10 @@
 
 Verification trusts only the consortium's genesis file and an optional checkpoint, not the node that
 issued the receipt (see `chain.lineage`).
+
+A receipt stores the side of each sibling in its audit path. RFC 9162 derives the sides from an
+index and a tree size, but a header does not sign the size, and several sizes give the same sides.
+With stored sides, every changed bit invalidates the receipt.
 """
 
 from typing import Annotated, Final

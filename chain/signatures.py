@@ -1,10 +1,15 @@
-"""Verifies the signatures of transaction senders, alone or in batches (ADR 0051).
+"""Verifies the signatures of transaction senders, alone or in batches.
 
 In the notation of RFC 8032, an Ed25519 signature (R, S) under the key A is valid if S < L, R is a
 point on the curve, and 8·(S·B − k·A − R) = 0 (ZIP 215). B is the base point, L is its order, and k
 is the hash of R, A and the message. Because of the factor 8, a batch and a single check always
 agree. Public keys must already have been validated. Signatures other than a sender's are verified
 in `chain.keys`.
+
+Verifying senders is a node's largest cost under load, and a batch takes less than half as long.
+Under libsodium's rule, a batch and a single check can disagree on a crafted signature, and nodes
+that disagree cannot commit. Only the answer that a whole batch is valid is trusted. After any other
+answer, each signature is checked by itself.
 """
 
 from collections.abc import Callable, Sequence

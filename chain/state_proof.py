@@ -5,6 +5,8 @@ with at most 128 pairs is a bucket, and hashes to SHA-256(0x00 ‖ the sorted pa
 is a branch, which divides its pairs among 16 children by the next hexadecimal digit of the key's
 hash, and hashes to SHA-256(0x01 ‖ their digests). So the root depends only on the entries. A proof
 contains the whole bucket, so it can also prove absence.
+
+The tree grows with the state, so no choice of keys can fill a bucket until its proof is too large.
 """
 
 from hashlib import sha256

@@ -4,6 +4,9 @@ TLS libraries and their versions disagree about which certificates are well-form
 must always agree. So each key has exactly one valid certificate: a fixed template (X.509 v3, RFC
 5280; Ed25519, RFC 8410) that is compared byte for byte. It names the key, not the member, and never
 expires; peers stop trusting it after the member announces another one.
+
+The ledger stores the whole certificate, because Python's `ssl` module verifies peers against
+certificates, and the signature cannot be computed from the public key.
 """
 
 import re

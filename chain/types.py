@@ -29,7 +29,7 @@ SIGNATURE_BYTES: Final = 1 + 64
 PublicKey = Annotated[
     bytes, Meta(min_length=PUBLIC_KEY_BYTES, max_length=PUBLIC_KEY_BYTES, extra=HEX)
 ]
-"""A public signing key: one byte with the number of its suite, then the key (ADR 0063)."""
+"""A public signing key: one byte with the number of its suite, then the key (ADR 0062)."""
 Signature = Annotated[bytes, Meta(min_length=SIGNATURE_BYTES, max_length=SIGNATURE_BYTES)]
 """One byte with the number of the signing key's suite, then the signature."""
 

@@ -467,7 +467,7 @@ class Client:
         expiry.
 
         This is the local time `now_ms`, or the latest block's time if that is later, which happens
-        after the members' clocks have run fast (ADR 0070). A node could report a false time to
+        after the members' clocks have run fast (ADR 0034). A node could report a false time to
         obtain a transaction that it can submit much later. Beyond `AHEAD_MS_MAX`, it must therefore
         prove the time for `genesis_hash`, the network that the transaction is signed for, or this
         method raises `NotVerified`. Without `genesis_hash`, the result stops at that limit.

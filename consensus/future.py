@@ -2,6 +2,9 @@
 
 If a vote arrives with a block, only the vote is kept, because the block can be a thousand times
 larger and can be fetched later. Only the block in the next primary's early proposal is kept too.
+
+That exception is needed because the primary decides first and proposes again at once. Under load,
+the other nodes would otherwise drop the next block and fetch it again at every height.
 """
 
 from typing import Final

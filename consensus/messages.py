@@ -3,6 +3,12 @@
 A block is sent next to the message that names it (see `Packet`), never inside it. Signatures cover
 only hashes, so signing takes constant time, and two conflicting proposals are evidence even without
 their blocks.
+
+A packet's signature therefore does not authenticate its block. The receiver compares the block with
+the signed hash, and the transactions with the header's root, before it executes anything.
+
+Every Status contains the certificate of its sender's tip. One message then proves that a node is
+behind, and a member that merely claims a great height cannot stop another from voting.
 """
 
 from typing import Annotated, Final, Literal

@@ -2,6 +2,9 @@
 
 The engine reports this node's connections and those listed in peers' heartbeats, and asks where to
 forward each incoming message. A broken link then slows consensus but does not stop it.
+
+A message is relayed to a peer at most twice per retransmission interval. With a limit of once,
+network jitter would suppress about half of the retransmissions.
 """
 
 from typing import Final
@@ -11,7 +14,7 @@ from limits.table import FairTable
 RELAYED_MESSAGES_MAX: Final = 4_096
 INTERVAL_S: Final = 0.5
 """The minimum time between relaying the same message twice. It is half the retransmission interval,
-so retransmissions are relayed but duplicates from another route are not (ADR 0033)."""
+so retransmissions are relayed but duplicates from another route are not."""
 
 
 class RelayTable:

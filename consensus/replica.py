@@ -24,6 +24,16 @@ After a crash:
 - After `Persist`, `_resume` signs the same votes again, and `on_timeout` resends them.
 - Between `Finalize` and `adopt`, either the block is durable and the replica restarts above it, or
   the height is decided again from the peers' Commits or certificate.
+
+A height can be decided by counted votes or by a peer's certificate. Both end in `adopt`, so that a
+block is neither delivered twice nor lost when the two coincide.
+
+When f+1 validators are ahead, the replica joins the lowest of their views (rule 7). One of them is
+honest, so it never passes every honest member. Waiting for f+1 requests for the same view could
+keep members that restart in different views apart for hours.
+
+Rule 13 exempts the member that would lead the next height. If it were merely cut off, it would
+start a needless view change, and if it is dead, the others form a quorum without it.
 """
 
 from collections.abc import Iterable, Mapping

@@ -1,4 +1,10 @@
-"""Builds and parses identifiers. Callers supply randomness, since this package has none."""
+"""Builds and parses identifiers. Callers supply randomness, since this package has none.
+
+Category ids are random, because a label such as "HIV" on the chain would itself be a breach. Only
+the emergency summary and the restricted category have derived ids, because rules must recognize
+them and no one may designate another category in their place. All security labels share the
+restricted category, so the chain does not show which one applies.
+"""
 
 from collections.abc import Iterable
 from functools import lru_cache
@@ -89,7 +95,7 @@ def owner_of(record: bytes) -> bytes:
 
 def emergency_summary(patient: bytes) -> bytes:
     """Returns the category of a patient's emergency summary. Its id is derived instead of random,
-    because the rules must recognize it (docs/adr/0013)."""
+    because the rules must recognize it."""
     return sha256(_EMERGENCY_SUMMARY + patient).digest()[:OWNER_BYTES]
 
 

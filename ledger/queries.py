@@ -132,7 +132,7 @@ def staff_of(state: StateReader, member: str, limit: int, after: bytes = b"") ->
 
 
 def term_of(state: StateReader, holder: bytes) -> int:
-    """Returns the term to store with a new credential of the principal `holder` (ADR 0073)."""
+    """Returns the term to store with a new credential of the principal `holder`."""
     entry = principal(state, holder)
     return 0 if entry is None else entry.term
 

@@ -3,6 +3,11 @@
 This software cannot execute version 1, so no vote can activate version 2. Instead, version 2 says
 that a state of version 1 is followed by a block of version 2. The operators agree on the block
 after which that happens, and `node.maintenance.switch` holds each node to it.
+
+The first block of version 2 writes that version to the state, even if it is empty, so neither
+release can accept the other's block. Nothing is converted, because no certificate would cover the
+new state root. The tables of version 1 stay as bytes that nothing reads, and their prefixes are
+never reused.
 """
 
 from typing import Final

@@ -1,6 +1,9 @@
 """Stores blocks by height, with their headers, certificates, results and indexes.
 
 Headers are also stored separately, so that scanning them does not read the blocks.
+
+Transaction IDs are hashes, so LevelDB would constantly compact a single index of them. They are
+therefore indexed by era, and finding an old transaction takes one read for each era.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""The state tree of a store, and how it survives a crash (ADR 0065).
+"""The state tree of a store, and how it survives a crash.
 
 Most blocks change the tree only in memory, and add their changes to a *journal* in the database.
 When the journal is full, a block *saves* the tree instead: it appends the changed nodes to the log
@@ -9,6 +9,11 @@ leaves only bytes that nothing refers to, and the next save overwrites them.
 
 Each save also continues a *sweep*, which moves the nodes that are still in use out of the older
 segments. When the sweep has visited the whole tree, those segments are deleted.
+
+Nodes change at random positions, so LevelDB would compact the whole key space again and again if it
+stored them. Rewriting all buckets in order would write fewer bytes than the log, but would need
+every branch in memory and a journal that grows with the state. The batch also records the sweep's
+position, so a restart loses no work. A copy of a running node's store must be an atomic snapshot.
 """
 
 from collections.abc import Iterator, Mapping

@@ -2,6 +2,9 @@
 
 One thread writes (`begin`, `stage`, `commit`) while any number read. Two bitmap filters answer most
 lookups of new keys and transaction IDs without a database read.
+
+A commit is synced before its receipts are issued. Replaying it from the vote store would save that
+sync, but after a power loss the node could forget a revocation that it had acknowledged.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""The nodes of the state tree: how they are read, changed and written (ADR 0065).
+"""The nodes of the state tree: how they are read, changed and written.
 
 `chain.state_proof` defines the tree's shape and hashes. A node is never modified, in memory or in
 the log (`storage.segments`). A change makes new nodes along one path, and shares all others.

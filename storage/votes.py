@@ -1,5 +1,5 @@
 """The vote store, which makes votes durable before they are sent (rules 16 to 18 of
-docs/consensus.md, ADR 0052). Records and blocks are opaque bytes here. Its directory contains:
+docs/consensus.md). Records and blocks are opaque bytes here. Its directory contains:
 
     slot-0, slot-1     alternating snapshots: a sequence number, the vote record and its blocks
     log                the entries since the newer snapshot, stored twice: once in each half
@@ -22,6 +22,11 @@ whole directory is detected only when a peer shows a vote that it lacks (`distru
 operator reports it (`forget`). In all these cases the replica abstains until `renew`. Only
 `medlock init` may call `create`: a lost store that came back empty would let the replica contradict
 its earlier votes.
+
+The log exists so that a vote costs one sync. Blocks are written twice like the record, or a torn
+write could leave a prepared certificate whose block no node has. Attachments never enter the log,
+because they must be erasable. After a power loss, the mark can be a second old, so it does not
+reveal a copy of the log from within that second.
 """
 
 from collections.abc import Collection, Mapping

@@ -2,7 +2,7 @@
 
 Each event goes to the chain at once. Whether it adds up is for `client.capture.judging` to report.
 Capturing a document again is harmless, even while an earlier attempt may still be committed, so
-nothing is saved between attempts (ADR 0008). All I/O goes through a `Ledger`.
+nothing is saved between attempts (ADR 0059). All I/O goes through a `Ledger`.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Seals the private encryption keys of a departing member to its successor (ADR 0049)."""
+"""Seals the private encryption keys of a departing member to its successor."""
 
 from collections.abc import Sequence
 from typing import Annotated, Final

@@ -2,6 +2,11 @@
 
 Every database write also stores the chain's tip. All rows are thus derived from that block or
 earlier ones, so comparing that one block's hash with the node's chain checks them all.
+
+An operator can restore the chain, the attachments and the database from different days, so each
+records its own position (see also `node.blocks.references`). A height alone would not reveal a
+fork. The database is not used while it is newer than the chain, because a read that an older state
+permits could bring back keys that the database has already erased.
 """
 
 from collections.abc import Callable

@@ -3,6 +3,10 @@
 Expressions come already parsed from `gateway.fhir.r4`, never from a client. Every result is a
 list, and an empty list means "unknown". An expression reads only inside its input, so it takes time
 linear in the input's size. The JSON may be invalid; incomparable values yield unknown.
+
+The `fhirpathpy` library serves only as a comparison in tests. It is much slower, and HL7's own
+expression for dom-3 visits the whole resource once per contained resource, which a client could
+abuse.
 """
 
 from collections.abc import Callable, Mapping

@@ -3,6 +3,11 @@
 A record's id starts with its owner, and only that owner's category keys open it, so this is decided
 before ids are assigned. A mistake would expose a record to the wrong patient or to every member, so
 a resource with conflicting evidence is rejected. docs/fhir-patients.md describes the rules.
+
+The owner comes from a resource's subject. FHIR's patient compartment would also give a patient the
+resources that they performed or wrote about other people. The organizations and practitioners in
+one patient's bundle stay with that patient, so that one consent opens all of it. Unless they are
+created conditionally, they are therefore stored once for each patient.
 """
 
 from collections import defaultdict

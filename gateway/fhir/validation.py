@@ -3,6 +3,10 @@
 It checks for unknown elements, JSON types, cardinality, choices of types, primitives, references,
 required bindings and invariants. It works directly on the JSON, so decimals are never rounded. A
 typical resource takes 0.2 ms and a large Claim resource 2 ms, so callers run it in a thread.
+
+The `fhir.resources` library is unsuitable, because whatever the gateway accepts is sent to other
+members. Its parser accepts input that is not FHIR, such as nulls and empty arrays, and checks no
+bindings.
 """
 
 from collections.abc import Collection, Iterator, Mapping

@@ -1,8 +1,16 @@
 """The registry of outside names: what the hospital's own systems call patients and records.
 
-There are three kinds (docs/adr/0072). A client-assigned id and a patient number are unique in the
+There are three kinds. A client-assigned id and a patient number are unique in the
 organization. An identifier, such as an order number or an HL7 v2 key, names a record within one
 person. Of an erased name, only a keyed hash and the day remain, in the database and on the chain.
+
+Whoever sets a name decides where later data goes, and the hospital's systems send their copies
+again even after an erasure. An HL7 v2 key is not a client-assigned id, because the hash of that id
+is visible on the chain, and two patients with the same allergy must not share it.
+
+The hashes are committed only at an erasure. Committing them with each write would tie a patient
+number to its pseudonym forever. If the database is lost between an erasure's approval and that
+commit, only the client-assigned ids are recovered.
 """
 
 import hmac

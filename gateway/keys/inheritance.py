@@ -1,4 +1,4 @@
-"""Keys that this organization inherited as the successor of former members (ADR 0049).
+"""Keys that this organization inherited as the successor of former members.
 
 Inherited keys stay in their on-chain attachments. The category keys that they decrypt are sealed
 directly to readers and never stored, so this organization's own staff need a logged access and a

@@ -3,6 +3,11 @@
 Grants are automatic and always follow the committed access. This includes emergencies, where the
 patient's hospital grants the key to the emergency summary that it wrote. A successor grants the
 keys of its predecessors in the same way, even to its own readers.
+
+An epoch's key opens everything that its author wrote in that category and epoch, so a reader gets
+only the epochs that the access needs. For named records, those are the epochs of all their
+versions. For a whole category, they are the current epoch and the earlier ones that contain
+records. Within an epoch, a reader can still decrypt more than they logged.
 """
 
 import asyncio

@@ -2,6 +2,10 @@
 
 The category keys of the records that this organization or a predecessor wrote are sealed to the
 patient's new key. This needs none of the patient's private keys and reveals nothing new (ADR 0040).
+
+An epoch that was pending during the key change is sealed to the old key. First epochs that open
+shortly after the change are therefore ended and resealed too. Records that other clients wrote in
+such an epoch remain readable with the old key.
 """
 
 import asyncio

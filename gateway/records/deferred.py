@@ -2,7 +2,7 @@
 were made without a quorum.
 
 Each read is one line of the local log, and none is ever skipped. The ledger accepts any read from
-a gateway that may sign (ADR 0068). Until then, the lines wait and `medlock status` shows the error.
+a gateway that may sign (ADR 0021). Until then, the lines wait and `medlock status` shows the error.
 """
 
 import asyncio

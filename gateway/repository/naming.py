@@ -1,4 +1,4 @@
-"""The rules for outside names, which every write passes (docs/adr/0072).
+"""The rules for outside names, which every write passes.
 
 Only services set a name that routes data to a patient, a name in use cannot be shadowed, and an
 erased name brings nothing back. All functions are blocking, and raise `FhirProblem`.

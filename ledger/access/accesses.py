@@ -219,7 +219,7 @@ class Claim(Protocol):
 def log(request: Request, action: AccessLog) -> None:
     """Logs a read that is about to happen, if the grounds that the reader claims (the `basis`, such
     as a consent) permit it. A read from a node's local log has already happened, so it is flagged
-    instead of rejected (ADR 0068)."""
+    instead of rejected (ADR 0021)."""
     state, patient, now_ms = request.state, owner_of(action.access), request.block.timestamp_ms
     actor = _actor(request, action)
     found = _targets(state, action, patient)

@@ -1,5 +1,11 @@
 """Rules for break-glass access, which is committed before use, expires automatically and is
-reviewed by another organization (invariant 5 of docs/ledger.md)."""
+reviewed by another organization (invariant 5 of docs/ledger.md).
+
+Auditors who review their own colleagues tend to approve. The patient's hospital reviews instead,
+because it wrote the summary and not every consortium has a regulator. An overdue review blocks no
+emergency, or one idle hospital could disable emergency access for the others. Daily limits bound
+misuse. A surge raises an alert but withholds no key, because a mass casualty event looks the same.
+"""
 
 from itertools import islice
 from typing import Final

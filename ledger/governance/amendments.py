@@ -2,6 +2,12 @@
 
 This module must not import `ledger.governance.proposals`, which imports it. Nor may it read which
 rules versions the software supports, because that differs between nodes.
+
+A change must never leave the consortium unable to vote. The lowest values in
+`chain.genesis.PARAMETER_RANGES` therefore leave room for the largest proposal and vote. A proposal
+names only the values that it changes, so two open proposals do not undo each other. The state
+records each parameter's highest value, so that lowering one neither allows replays nor keeps new
+nodes from fetching old attachments.
 """
 
 from msgspec.structs import astuple, replace

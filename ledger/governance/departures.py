@@ -1,5 +1,16 @@
 """Rules for removing a member and handing its keys to a successor (invariant 20 of docs/ledger.md).
-This module must not import `ledger.governance.proposals`, which imports it."""
+This module must not import `ledger.governance.proposals`, which imports it.
+
+A former member can no longer sign, so without a successor no one could grant the keys to its
+records. It hands over its private encryption keys, because its category keys number in the
+millions, and an escrow would let one key open everything. Keys cannot be taken back, so the
+handover follows the vote. The rules cannot read attachments, so only the successor's acceptance
+proves that the keys work. The successor has them from the time of the offer, even if it never
+accepts.
+
+The successor does not become the author, because it could then read without consent and amend
+records that it did not write.
+"""
 
 from collections.abc import Iterable
 

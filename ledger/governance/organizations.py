@@ -1,4 +1,11 @@
-"""Adds and restores members. Genesis and admission by vote write the same entries."""
+"""Adds and restores members. Genesis and admission by vote write the same entries.
+
+Every signing key on a member card has signed the card, so it cannot be altered or claim someone
+else's keys. An attacker can still replace a whole card, so voters must compare its fingerprint over
+another channel. A new member's node starts as an observer, because it cannot catch up before it is
+a peer. A member that sees a card can block it by announcing the card's TLS certificate. That
+attempt stays on the chain, and the candidate creates a new card.
+"""
 
 from msgspec.structs import replace
 

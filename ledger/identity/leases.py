@@ -4,6 +4,11 @@ provider (invariant 19 of docs/ledger.md).
 An administrator chooses the kinds of staff that a service may lease keys to. The service checks
 with the provider before each lease. The ledger cannot verify that; it only ensures that leases
 expire.
+
+Neither the rules nor other members can contact a hospital's identity provider. If the gateway
+signed for its staff instead, every rule would need a second way to identify the actor. A lease
+expires by block time on every node, even if the gateway is down. A leased administrator cannot
+enroll administrators or change the delegation, so those with wallets can always regain control.
 """
 
 from typing import Final

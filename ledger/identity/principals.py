@@ -1,4 +1,13 @@
-"""Rules for enrolling and blocking principals, and for replacing their keys."""
+"""Rules for enrolling and blocking principals, and for replacing their keys.
+
+A principal also has credentials outside the ledger, such as registered keys, sessions and webhooks.
+A flag alone would end them only until the block is lifted, and the thief would be back. Lifting a
+block therefore starts a new *term*, and each credential works only in the term in which it was
+issued. Terms are counted, because a node's clock cannot be compared with block time.
+
+An administrator cannot block themselves, so one always remains. A gateway cannot be blocked,
+because replacing its key stops a thief without stopping care.
+"""
 
 from msgspec.structs import replace
 

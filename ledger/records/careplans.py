@@ -2,6 +2,9 @@
 
 A plan's text is a record, which the chain cites only by a keyed hash of its id. Only that record's
 readers can tell which record it is, and therefore which category contains care plans.
+
+Writing a plan's record and proposing the plan in the same minute still reveals that category,
+and `medlock careplan propose` does both at once.
 """
 
 from typing import Final

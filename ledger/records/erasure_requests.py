@@ -1,4 +1,4 @@
-"""Rules for requesting, withdrawing and declining erasures (ADR 0074).
+"""Rules for requesting, withdrawing and declining erasures (ADR 0016).
 
 A request has one part for each of the person's ids. This module also decides whether a part can be
 approved yet. `ledger.records.erasures` carries it out.

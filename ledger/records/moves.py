@@ -1,5 +1,11 @@
 """Rules for moving records after a separation (invariant 17 of docs/ledger.md). Moving a
-record requires reading it, which is logged as an access by the person who proposed that change."""
+record requires reading it, which is logged as an access by the person who proposed that change.
+
+A record's id starts with its patient's, so its author must write it again under the other id. The
+patient's hospital moves only its own records. Other members must retract their misfiled records and
+write them again. The access log is never rewritten. An entry maps the old id to the new one, so
+that the right patient sees the earlier accesses.
+"""
 
 from collections.abc import Iterable, Sequence
 

@@ -1,6 +1,10 @@
 """Who is responsible for a product, and who may decide on a member's quality holds.
 
-A service may put goods on hold, but only a person can end a decision's hold (docs/adr/0029).
+A service may put goods on hold, but only a person can end a decision's hold.
+
+An automatic lookup of a serial number does not prove that a pack is genuine, because counterfeiters
+copy valid numbers. The right to hold goods is limited too, because competitors could otherwise
+block each other.
 """
 
 from typing import Final

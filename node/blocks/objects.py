@@ -1,7 +1,19 @@
 """Moves large committed attachments to the object store, and deletes the objects of erased ones.
 
 Only this module's threads wait for the object store, so votes and commits never do. One thread
-makes all changes, so an upload cannot overtake the deletion of the same object (ADR 0058).
+makes all changes, so an upload cannot overtake the deletion of the same object.
+
+The object store can be slow, down or restored separately from the node:
+- A vote needs the local file, so an attachment moves only after its commit. Attachments in packs
+  never move, because an erasure would have to rewrite the packs.
+- Each upload is one request, because no deletion reaches the parts of an interrupted upload.
+- An upload replaces a placeholder with `If-Match`. An erasure deletes the placeholder, so an upload
+  that the node has given up on cannot complete afterward.
+- The index may be older than an upload, so attestations wait for a comparison with the bucket.
+- The chain names the store before the first upload (`storage.declare`), because any file of the
+  node can be restored from an earlier day.
+- Objects that no block names are reported but not deleted. After a fork or a loss of blocks, they
+  may be the only copy of a record.
 """
 
 import asyncio

@@ -3,6 +3,11 @@
 A node without its vote record abstains. If too few other validators are voting for the abstention
 to end, an operator can accept the risk. Who did so, when, why and at which height is stored next to
 the new vote record.
+
+The override is a command that applies to one loss. A flag or a setting could be left in place, and
+then excuse a later loss that no one has examined. The node itself has no override logic: it finds
+an intact, empty vote record. If it then contradicts an earlier vote, it counts as one of the f
+faulty validators, and more than f overrides at one height can fork the chain.
 """
 
 import json

@@ -3,6 +3,9 @@
 The attachment store records the last block that it has processed, which may be behind or ahead of
 the tip. Every attachment committed up to that block is stored, awaited, set to be fetched on demand
 or, if it has a tombstone, marked as erased. Readers therefore never have to look for a tombstone.
+
+The position is stored with the attachments because they can be restored by themselves. With a
+position kept elsewhere, erased content could come back and be served.
 """
 
 import logging

@@ -2,7 +2,7 @@
 
 The peer pays for the checks up to the sender's signature. The later checks are charged to the pair
 of that peer and the sender's member, so that a sender who abuses an honest relay loses only their
-own member's use of it (ADR 0061).
+own member's use of it.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,9 @@
-"""Loads the optional native library that verifies signatures in batches (ADR 0051)."""
+"""Loads the optional native library that verifies signatures in batches.
+
+Nodes with and without the library accept the same signatures (see `chain.signatures`). The
+self-test detects a broken library but not a malicious one, so the file needs the same protection as
+the rest of the installed code.
+"""
 
 import ctypes
 import logging

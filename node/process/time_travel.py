@@ -1,6 +1,6 @@
 """Moves a development node's clock forward, for `medlock testnet advance`.
 
-Clients date their transactions by the latest block once it is ahead of their own clocks (ADR 0070).
+Clients date their transactions by the latest block once it is ahead of their own clocks (ADR 0034).
 Those would arrive expired after a few idle minutes, so a node that is ahead keeps blocks coming.
 """
 

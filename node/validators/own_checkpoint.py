@@ -1,7 +1,12 @@
-"""Saves the node's own checkpoint after each change to the validator set (ADR 0066).
+"""Saves the node's own checkpoint after each change to the validator set.
 
 A node that loses its chain starts again from the genesis validators, who may have been replaced.
 The checkpoint is kept outside the store, so the node then still knows of every replacement.
+
+The operator's checkpoints and recovery statements use the same file, so that no one has to choose
+between two. A failed save is only a warning, but a damaged file stops the node at startup, because
+ignoring it would silently remove the protection. A node that loses its chain between a commit and
+the save has only the previous checkpoint.
 """
 
 import asyncio

@@ -1,6 +1,12 @@
 """Applies recalls, and holds on whole lots and products, to the goods that someone asks about.
 
 These *orders* change nothing in the view, so opening or lifting one recomputes nothing.
+
+A recall of an ingredient must block everything made from it, even if the transformation is reported
+later. So each transformation links its input lots to its output lots, and each question follows the
+links back. A whole output lot is recalled, because labels cannot tell which packs contain the
+ingredient. Packing links lots only within one manufacturer's products, or a member could recall any
+lot by packing one pack of it.
 """
 
 from collections.abc import Collection, Iterator

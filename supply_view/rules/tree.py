@@ -1,4 +1,11 @@
-"""Reads and changes the tree of goods, and keeps its counters right."""
+"""Reads and changes the tree of goods, and keeps its counters right.
+
+Hospitals scan pallets, not packs, so custody is stored once. An item names only what it lies in: a
+container, a delivery or a place. Handing over a pallet thus changes one item, and locating a pack
+takes one read for each container around it. Containers and places count their contents by lot, so
+shipping and stock lists never list packs. Only an outermost container is filled, which rules out
+cycles.
+"""
 
 from collections import Counter
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""Keys and signatures of an unknown suite are rejected with that reason (ADR 0063)."""
+"""Keys and signatures of an unknown suite are rejected with that reason (ADR 0062)."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""Nodes with and without the native library accept the same signatures (ADR 0051)."""
+"""Nodes with and without the native library accept the same signatures."""
 
 import subprocess
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""The cost of a state change and of a start stays small in a large state (ADR 0065)."""
+"""The cost of a state change and of a start stays small in a large state."""
 
 from typing import Any
 from unittest.mock import patch

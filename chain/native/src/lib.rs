@@ -1,4 +1,4 @@
-//! Optional batch verification of Ed25519 signatures, for `node/process/native.py` (ADR 0051).
+//! Optional batch verification of Ed25519 signatures, for `node/process/native.py`.
 
 use ed25519_zebra::{batch::Verifier, Signature, VerificationKeyBytes};
 use getrandom::{rand_core::UnwrapErr, SysRng};

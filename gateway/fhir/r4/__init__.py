@@ -1,7 +1,10 @@
 """HL7's FHIR R4 (4.0.1) definitions for the gateway's resource types.
 
-`scripts/definitions` generates the JSON files in this package (ADR 0046). A backbone element's type
+`scripts/definitions` generates the JSON files in this package. A backbone element's type
 is named after its path, so `Patient.contact` is PatientContact.
+
+Handwritten tables would be incomplete without any test noticing, so the source is HL7's own
+package, pinned by its hash.
 """
 
 from importlib.resources import files

@@ -1,1 +1,1 @@
-"""Staff sign-in through the organization's OpenID Connect provider (ADR 0042)."""
+"""Staff sign-in through the organization's OpenID Connect provider."""

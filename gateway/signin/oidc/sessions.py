@@ -3,6 +3,8 @@
 Anyone can start a sign-in, so nothing is stored until it completes. Instead, the browser keeps a
 random ticket, from which the OAuth state, nonce and PKCE verifier are derived with a per-process
 secret. An authorization code is therefore useful only to the browser that requested it.
+
+Sessions are kept in memory, so that no refresh token is on disk.
 """
 
 import asyncio

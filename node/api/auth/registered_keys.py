@@ -4,6 +4,12 @@ Each principal has one JWK Set (RFC 7517), `clients/<principal>.jwks.json` in th
 These keys can only sign assertions for this node's token endpoint. The files are checked on every
 use, so a removed key stops working immediately. `node.api.auth.authentication` decides whether a
 principal may have such a key; this module does not read the ledger.
+
+SMART Backend Services requires RS384 or ES384, and many integration engines support nothing else. A
+second key type on the ledger would burden every validator for one node's clients. The operator
+gains no authority, because the directory already has the organization's wallets. That argument
+covers only its own staff, so no one else can have a registered key. Keys are never fetched from an
+address that a client supplies.
 """
 
 import logging

@@ -1,4 +1,4 @@
-"""A gateway's local log drains, whatever the others committed while it was cut off (ADR 0068)."""
+"""A gateway's local log drains, whatever the others committed while it was cut off (ADR 0021)."""
 
 from contextlib import nullcontext, suppress
 from random import Random

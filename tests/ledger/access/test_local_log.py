@@ -1,4 +1,4 @@
-"""No action in the rule table keeps a line of a local log off the chain (ADR 0068)."""
+"""No action in the rule table keeps a line of a local log off the chain (ADR 0021)."""
 
 from collections.abc import Iterator
 from copy import copy

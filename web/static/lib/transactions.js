@@ -23,7 +23,7 @@ import { once } from "./writes.js";
  */
 
 const VALID_MS = 300_000;
-/** How far a node's time may be ahead of this device's clock without a proof (ADR 0070). */
+/** How far a node's time may be ahead of this device's clock without a proof (ADR 0034). */
 const AHEAD_MS_MAX = 7_200_000;
 
 /**
