@@ -20,7 +20,7 @@ from simulator.runtime.filters import Filter
 from simulator.runtime.trace import LAST_EVENTS
 
 pytest_plugins = ["pytester"]
-PAGE = Path(__file__).parents[2] / "docs" / "simulator.md"
+PAGE = Path(__file__).parents[2] / "docs" / "simulator-api.md"
 
 
 def project(pytester: pytest.Pytester, source: str, mode: str = "auto") -> tuple[str, ...]:
@@ -301,7 +301,7 @@ def test_every_adversary_is_exported_and_documented(name: str) -> None:
 
 
 def test_every_method_of_a_simulation_is_documented() -> None:
-    listed = PAGE.read_text().partition("## Python API")[2]
+    listed = PAGE.read_text().partition("## Use a simulation directly")[2]
     internal = {"deliver", "leaked_tasks", "runs_during_healing", "timeout_error"}
     methods = {name for name in vars(Simulation) if not name.startswith("_")}
     assert {name for name in methods if not re.search(rf"`{name}[(`]", listed)} == internal
