@@ -7,6 +7,8 @@ from typing import Final
 
 import pytest
 
+from tests.simulator.seeded_bugs.catalog import BUGS
+
 ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = "consensus.md"
 PACKAGES: Final = ("consensus", "node", "storage", "simulator", "testnet", "gateway", "tests")
@@ -84,7 +86,7 @@ def test_every_cited_rule_is_on_the_page_and_the_page_is_named() -> None:
 
 
 def test_seeded_bugs_and_regression_tests_listed_for_each_rule_exist() -> None:
-    seeded_bugs = (ROOT / "docs" / "seeded-bugs.md").read_text()
+    broken_by = {bug.name: bug.breaks for bug in BUGS}
     regressions = (ROOT / "tests/simulator/regressions").glob("test_*.py")
     regression_numbers = {
         int(number)
@@ -96,7 +98,7 @@ def test_seeded_bugs_and_regression_tests_listed_for_each_rule_exist() -> None:
         shown = " ".join(shown.partition("\n\n")[0].split())
         assert shown, f"no test is listed for rule {rule}"
         for name in _BUG.findall(shown):
-            assert f"\n| {name} | rule {rule}: " in seeded_bugs, (
+            assert broken_by.get(name, "").startswith(f"rule {rule}: "), (
                 f"no bug {name!r} breaks rule {rule}"
             )
         assert {int(number) for number in _REGRESSION.findall(shown)} <= regression_numbers

@@ -2,7 +2,7 @@
 
     python -m tests.simulator.seeded_bugs [PART OF A NAME]
 
-Prints the tables of docs/seeded-bugs.md, with seeds. Exits with 1 if a bug is not caught within 500
+Prints each bug with its seed (docs/seeded-bugs.md). Exits with 1 if a bug is not caught within 500
 seeds, or a negative control is not caught at its own seed.
 """
 
