@@ -16,11 +16,20 @@ from tests.support import zygote
 
 ROOT = Path(__file__).parents[2]
 NOT_IN_A_CLONE = (".*", "__pycache__", "*.egg-info", "build", "dist", "node_modules", "vendor")
+RUNBOOK_PAGES = (
+    "monitoring.md",
+    "backups.md",
+    "runbooks.md",
+    "disasters.md",
+    "lost-quorum.md",
+    "upgrades.md",
+)
 
 
 def runbook(title: str) -> list[list[Command]]:
     """Returns the console blocks, indented or not, of a runbook."""
-    text = (ROOT / "docs" / "runbooks.md").read_text("utf-8").split(f"\n## {title}\n")[1]
+    pages = "\n".join((ROOT / "docs" / page).read_text("utf-8") for page in RUNBOOK_PAGES)
+    _, text = pages.split(f"\n## {title}\n")
     return console_blocks(re.sub(r"(?m)^    ", "", re.split(r"\n##+ ", text)[0]))
 
 

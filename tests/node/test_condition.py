@@ -121,7 +121,7 @@ def test_every_code_is_in_the_table() -> None:
 
 
 def test_every_code_is_explained_to_operators() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "reliability.md").read_text()
+    page = (Path(__file__).parents[2] / "docs" / "monitoring.md").read_text()
     assert [code for code in (*CODES, *WARNING_CODES) if f"| `{code}` | " not in page] == []
 
 

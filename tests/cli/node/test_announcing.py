@@ -179,14 +179,16 @@ class TestAnnounce:
         assert failure.code == 4
 
 
-def commands_of_the_page() -> list[list[str]]:
-    text = (Path(__file__).parents[3] / "docs" / "membership.md").read_text("utf-8")
-    lines = [line.removeprefix("$ medlock ") for line in text.splitlines() if "$ medlock" in line]
+def commands_of_the_pages() -> list[list[str]]:
+    pages = ("membership.md", "governance.md", "checkpoints.md", "custodians.md")
+    text = "".join((Path(__file__).parents[3] / "docs" / page).read_text("utf-8") for page in pages)
+    commands = [line for line in text.splitlines() if line.startswith("medlock ")]
+    lines = [command.removeprefix("medlock ") for command in commands]
     assert len(lines) > 8
     return [shlex.split(line) for line in lines]
 
 
-@pytest.mark.parametrize("words", commands_of_the_page(), ids=" ".join)
+@pytest.mark.parametrize("words", commands_of_the_pages(), ids=" ".join)
 def test_commands_in_the_membership_guide_parse(words: list[str]) -> None:
     """Checks only the syntax; the network tests check the effects."""
     command: click.Command = cli

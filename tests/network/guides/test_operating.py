@@ -1,4 +1,4 @@
-"""Runs the operator's guide, up to its runbooks, on a machine without Medlock.
+"""Runs the trial consortium of the operator's guides on a machine without Medlock.
 
 Requires access to the package indexes.
 """
@@ -31,7 +31,8 @@ from tests.support.programs import UV
 from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-GUIDE = (ROOT / "docs" / "operating.md").read_text("utf-8")
+PAGES = ("install.md", "operating.md", "upgrades.md", "governance.md", "production.md")
+GUIDE = "\n".join((ROOT / "docs" / page).read_text("utf-8") for page in PAGES)
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
 
 

@@ -69,7 +69,7 @@ def inject_faults(
 
 
 def figures(history: History, outages: list[Outage], violations: list[str]) -> str:
-    """Returns the table of results for docs/reliability.md."""
+    """Returns the table of results for docs/campaigns.md."""
     found = Counter(violation.partition(":")[0] for violation in violations)
     writes = Counter(write.protocol for write in history.acknowledged)
     durations = [outage.duration_s for outage in outages]

@@ -34,8 +34,8 @@ from tests.support.waiting import TIMEOUT_S, until
 from tests.support.zygote import Fork
 
 pytestmark = [pytest.mark.network, pytest.mark.slow]
-TITLE = "Monitor a node"
-GUIDE = (ROOT / "docs" / "runbooks.md").read_text().split(f"## {TITLE}\n")[1].split("\n##")[0]
+TITLE = "Set up Prometheus"
+GUIDE = (ROOT / "docs" / "monitoring.md").read_text().split(f"## {TITLE}\n")[1].split("\n## ")[0]
 SETTINGS, JOB, REMOTE_JOB = (
     textwrap.dedent(each) for each in re.findall(r"(?s)```(?:toml|yaml)\n(.*?) *```", GUIDE)
 )

@@ -25,7 +25,7 @@ from tests.support.next_version import NEW
 from tests.support.waiting import until
 
 OLD_VENV, NEW_VENV = "venv", "next/venv"
-GUIDE = (ROOT / "docs/operating.md").read_text("utf-8").split("\n## Upgrade Medlock\n")[1]
+GUIDE = (ROOT / "docs/upgrades.md").read_text("utf-8").split("\n## Upgrade Medlock\n")[1]
 LATE = "manufacturer"
 """The member that runs the old software when the new rules take effect."""
 NEW_RULE = "medlock consortium parameters propose bulletins_max=5 --dir hospital-a"
