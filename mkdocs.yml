@@ -33,53 +33,148 @@ markdown_extensions:
   - toc: { permalink: true, toc_depth: 3 }
 
 nav:
-  - Get started:
+  - Start:
       - Overview: index.md
-      - Patient records tutorial: tutorial.md
-      - Supply chain tutorial: supply.md
-      - python-api.md
-  - Guides:
-      - Operators: [operating.md, runbooks.md, clocks.md, hardening.md, membership.md, gateway.md, regions.md]
-      - finding.md
-      - transfers.md
-      - Administrators: [keys.md, sign-in.md]
-      - Integrators:
-          - FHIR: [fhir.md, fhir-search.md, fhir-patients.md, fhir-apps.md, fhir-subscriptions.md, fhir-bulk.md]
-          - hl7v2.md
-          - hl7v2-mapping.md
-          - hl7v2-sources.md
+      - concepts.md
+      - tutorial.md
+      - supply.md
+      - glossary.md
+  - Operate:
+      - Set up:
+          - install.md
+          - operating.md
+          - production.md
+          - hardening.md
+          - sizing.md
+          - sign-in.md
+      - Govern:
+          - governance.md
+          - membership.md
+          - checkpoints.md
+          - custodians.md
+          - upgrades.md
+          - compatibility.md
+      - Run:
+          - monitoring.md
+          - backups.md
+          - keys.md
+          - gateway.md
+          - indexes.md
+          - object-store.md
+          - regions.md
+      - Recover:
+          - outages.md
+          - runbooks.md
+          - clocks.md
+          - disasters.md
+          - lost-quorum.md
+  - Integrate:
+      - FHIR:
+          - fhir.md
+          - fhir-auth.md
+          - fhir-writes.md
+          - fhir-bundles.md
+          - fhir-search.md
+          - fhir-incomplete.md
+          - fhir-documents.md
+          - fhir-ledger.md
+          - fhir-subscriptions.md
+          - fhir-import.md
+          - fhir-export.md
+          - fhir-apps.md
+          - fhir-errors.md
+      - Patients and their records:
+          - fhir-patients.md
+          - fhir-merges.md
+          - fhir-ownership.md
+          - fhir-categories.md
+          - fhir-restricted.md
+          - fhir-erased.md
+          - finding.md
+          - transfers.md
           - hospital-systems.md
           - inbox.md
+      - HL7 v2:
+          - hl7v2.md
+          - hl7v2-patients.md
+          - hl7v2-mapping.md
+          - hl7v2-updates.md
+          - hl7v2-results.md
+          - hl7v2-order.md
+          - hl7v2-sources.md
+          - hl7v2-errors.md
+      - Supply chain:
+          - pharmacy.md
           - epcis.md
+          - epcis-events.md
+          - epcis-xml.md
+          - epcis-queries.md
+          - epcis-conformance.md
+          - stock.md
           - outside-partners.md
           - recalls.md
+          - fhir-recalls.md
+      - Your own software:
+          - python-api.md
           - patient-api.md
           - testing-on-medlock.md
-      - Patients and staff: [web-app.md, pharmacy.md]
-  - Concepts:
-      - privacy.md
-      - erasure.md
-      - compliance.md
+          - test-network.md
+  - Use and assess:
+      - The web app:
+          - web-app.md
+          - web-patients.md
+          - web-record.md
+          - web-staff.md
+          - web-supply.md
+          - web-admin.md
+      - Privacy:
+          - privacy.md
+          - safeguards.md
+          - access-log.md
+          - metadata.md
+          - competitors.md
+          - insiders.md
+          - erasure.md
+          - compliance.md
       - security.md
       - guarantees.md
-      - supply-rules.md
-      - compatibility.md
       - reliability.md
       - performance.md
-      - glossary.md
+      - comparison.md
   - Reference:
       - reference/commands.md
       - reference/settings.md
       - reference/errors.md
+      - reference/fhir_types.md
+      - reference/fhir_limits.md
+      - reference/hl7v2.md
+      - reference/supply_findings.md
+      - reference/supply_holds.md
+      - reference/database.md
       - reference/actions.md
       - reference/state.md
       - reference/evidence.md
+      - reference/bugs.md
       - changelog.md
   - Internals:
       - ARCHITECTURE.md
+      - code-map.md
+      - code-terms.md
       - contributing.md
-      - consensus.md
-      - ledger.md
-      - simulator.md
-      - seeded-bugs.md
+      - recipes.md
+      - containment.md
+      - web-development.md
+      - Protocol and rules:
+          - consensus.md
+          - execution.md
+          - roles.md
+          - ledger.md
+          - supply-rules.md
+      - Testing:
+          - simulator.md
+          - scenarios.md
+          - simulator-api.md
+          - seeded-bugs.md
+          - protocol-tests.md
+          - campaigns.md
       - Decision records: adr/index.md

@@ -1,4 +1,4 @@
-# Prometheus alerts for nodes that are scraped as the job "medlock" (docs/runbooks.md).
+# Prometheus alerts for nodes that are scraped as the job "medlock" (docs/monitoring.md).
 # There is no alert on the age of the last block, because an idle network makes no blocks.
 groups:
   - name: medlock

@@ -1,4 +1,4 @@
-"""Upgrades a test network that Medlock 0.1.0rc1 has run (docs/operating.md#upgrade-medlock)."""
+"""Upgrades a test network that Medlock 0.1.0rc1 has run (docs/upgrades.md)."""
 
 import shutil
 from contextlib import ExitStack, closing

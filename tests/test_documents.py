@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+from markdown.extensions.toc import slugify
 
 from docs.generated.evidence import LABEL, NUMBER, NUMBERED_PAGES, covered_modules, marked_tests
 from tests.support.guarantees import command_or_request_required, is_end_to_end
@@ -21,6 +22,7 @@ _PATH: Final = re.compile(
     rf"`(?:pytest )?((?:tests|scripts|configs|{_PACKAGES})/[\w/.-]*)(?:::(\w+))?[` ]"
 )
 _LINK: Final = re.compile(r"\]\((?!https?:)([^)#]+)(?:#[^)]*)?\)")
+_CITATION: Final = re.compile(r'(?:"([A-Z][^"\n]+)" in )?docs/([\w-]+\.md)(?:#([\w-]+))?')
 WITHOUT_COMMAND: Final = {
     "C24": "It is a statement about the documentation.",
     "G1": "Byzantine validators exist only in the simulator.",
@@ -132,3 +134,17 @@ def test_the_site_builds_in_strict_mode_with_its_references(tmp_path: Path) -> N
         "state": "recall-named/",
     }.items():
         assert text in (tmp_path / "reference" / page / "index.html").read_text("utf-8")
+
+
+@pytest.mark.parametrize("package", [*_PACKAGES.split("|"), "configs"])
+def test_sections_that_messages_and_comments_name_exist(package: str) -> None:
+    missing = []
+    for path in (ROOT / package).rglob("*"):
+        if path.suffix not in {".py", ".toml", ".yml", ".yaml", ".conf", ".service"}:
+            continue
+        for title, page, anchor in _CITATION.findall(path.read_text("utf-8")):
+            headings = re.findall(r"^#+ (.*)", read(page), re.MULTILINE)
+            anchors = [slugify(heading, "-") for heading in headings]
+            if (title and title not in headings) or (anchor and anchor not in anchors):
+                missing.append((path.name, page, title or anchor))
+    assert not missing

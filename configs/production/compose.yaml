@@ -1,4 +1,4 @@
-# A node with PostgreSQL. See "Running with Compose" in docs/hardening.md.
+# A node with PostgreSQL. See "Run with Compose" in docs/production.md.
 name: medlock
 
 services:

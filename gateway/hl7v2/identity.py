@@ -1,6 +1,6 @@
 """Finds the patient of an HL7 v2 message, and limits how it may change their Patient resource.
 
-Patients are compared by the same rules as in FHIR writes (see docs/hl7v2.md). Functions with a
+Patients are compared by the same rules as in FHIR writes (docs/hl7v2-patients.md). Functions with a
 `store` parameter are blocking.
 """
 

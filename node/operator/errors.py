@@ -245,7 +245,7 @@ class InvalidRegisteredKeys(OperatorError):
     number, code, kind = "E025", "client_keys.unusable", Kind.MISCONFIGURED
     cause = "invalid client key file"
     why = "DIR/clients/<principal>.jwks.json must contain a JWK Set of public P-384 or RSA keys"
-    fix = "correct the reported field or remove the file; see docs/fhir.md for the format"
+    fix = "correct the reported field or remove the file; see docs/fhir-auth.md for the format"
 
 
 class ConsensusKeyNotLoaded(OperatorError):
@@ -480,7 +480,7 @@ class OtherHistory(OperatorError):
     why = "validators were restored from older copies and voted again, so the chain has forked"
     fix = (
         "keep data/ and attachments/, which may hold the only copy of acknowledged records, and "
-        "agree with the other members on one history (docs/runbooks.md#resolve-a-fork)"
+        "agree with the other members on one history (docs/disasters.md#resolve-a-fork)"
     )
 
 
@@ -556,7 +556,7 @@ class InvalidSimulation(OperatorError):
     number, code, kind = "E080", "simulator.cannot_run", Kind.UNAVAILABLE
     cause = "cannot run the simulation with these arguments"
     why = "the simulator rejects arguments that are unknown or have no effect"
-    fix = "see docs/simulator.md for the options and the scenario format"
+    fix = "see docs/simulator.md for the options, and docs/scenarios.md for the format"
 
 
 class ChainExists(OperatorError):

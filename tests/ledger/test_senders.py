@@ -273,7 +273,7 @@ def opens(each: Accepted, after: EdgeCaseHarness, target: Target) -> bool:
     old, new = (ORGANIZATION.get(it, "hospital-a") for it in (before, state))
     assert old is not None
     assert new is not None
-    # docs/privacy.md lists this under what an administrator with a wallet can do.
+    # docs/insiders.md lists this under what an administrator with a wallet can do.
     is_administrator = each.sender.kind == "administrator" and not each.sender.leased
     if old.encryption_key != new.encryption_key and not is_administrator:
         return True
