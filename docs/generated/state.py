@@ -20,7 +20,7 @@ def page() -> Iterator[str]:
         if isinstance(declaration, ast.AnnAssign) and isinstance(docstring, ast.Expr)
     }
     yield "# State keys"
-    yield "A key is a prefix followed by its parts. See [Executing transactions](../execution.md#state)."
+    yield "A key is a prefix followed by its parts. See [The state](../execution.md#the-state)."
     rows = (
         (f"`{t.prefix.decode()}`", ", ".join(part[0] for part in t.parts), descriptions[name])
         for name, t in TABLES.items()
