@@ -223,7 +223,8 @@ async def test_other_writes_need_not_wait_for_the_whole_of_a_long_erasure(
     counts = [len(gateway.record_index)]
 
     def counting(connection: Connection) -> None:
-        counts.append(index.count(connection))
+        if connection.changed:  # A reader's snapshot can be older than the last write.
+            counts.append(index.count(connection))
         commit(connection)
 
     monkeypatch.setattr(record_index, "BATCH_RECORDS_MAX", 2)
