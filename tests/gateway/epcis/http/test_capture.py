@@ -207,12 +207,12 @@ async def test_event_without_an_id_gets_its_hash_id(harness: Harness) -> None:
 async def test_repeated_event_is_captured_once(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     await client.captured(event(1))
-    height = harness.height()  # type: ignore[union-attr]
+    height = harness.solo.store.tip().header.height  # type: ignore[union-attr]
     await client.captured(event(1))
     respelled = event(1, epcList=["urn:epc:id:sgtin:9521141.001234.1"])
     assert (await client.capture(respelled))["success"]
     assert (await client.post("/events", document(event(1)))).status == 201
-    assert harness.height() == height  # type: ignore[union-attr]
+    assert harness.solo.store.tip().header.height == height  # type: ignore[union-attr]
     await client.captured(event(1), event(2))
     assert await client.ids("") == [event_id(1), event_id(2)]
 
