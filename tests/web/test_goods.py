@@ -366,7 +366,9 @@ def test_searches_long_patient_lists_only_at_the_own_node(
     expect(foreign.get_by_text("Your medical staff can find out")).to_be_visible()
     expect(foreign.get_by_label("Your list of patients")).to_have_count(0)
     names = "\n".join([*map(str, range(200_000)), f" {PATIENT} "])
-    own.get_by_label("Your list of patients").evaluate("(it, text) => { it.value = text }", names)
+    # A busy machine can take Chromium over 30 seconds to lay out that many lines.
+    paste = "(field, text) => { field.style.display = 'none'; field.value = text }"
+    own.get_by_label("Your list of patients").evaluate(paste, names)
     click(own, "Find the patients")
     expect(own.get_by_role("row", name=PATIENT)).to_contain_text("Dispensed")
 

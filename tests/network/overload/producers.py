@@ -4,7 +4,7 @@ capacity in the same table."""
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from hashlib import sha256
 from socket import SO_RCVBUF, SOL_SOCKET
 from typing import Any, Final, NamedTuple
@@ -152,8 +152,10 @@ async def unfinished(
 
         async def begin() -> None:
             url = path.format(random_bytes(32).hex())
-            async with session.request(method, url, data=body()) as response:
-                await response.read()
+            # The node closes the connection of a refused request, which may still be sending.
+            with suppress(aiohttp.ClientConnectionError):
+                async with session.request(method, url, data=body()) as response:
+                    await response.read()
 
         await forever(begin() for _ in range(count))
 
