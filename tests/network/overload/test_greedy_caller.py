@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from functools import partial
 from hashlib import sha256
 from statistics import median
 
@@ -148,12 +149,20 @@ async def tables(api: Client) -> dict[str, Table]:
     return found
 
 
+async def has_room_for_requests(api: Client) -> bool:
+    requests = (await tables(api))["HTTP requests"]
+    return requests.held < requests.share // 2
+
+
 @pytest.mark.parametrize("name", PRODUCERS)
 async def test_a_caller_that_fills_its_share_of_a_table_does_not_delay_others(
     callers: Callers, name: str
 ) -> None:
     producer, network = PRODUCERS[name], callers.network
     await producer.request(callers, 0)
+    async with network.api(AT) as api:
+        # The last test's abandoned requests could get this producer's requests refused.
+        await async_until(partial(has_room_for_requests, api))
     if not producer.needs_quorum:
         await network.isolate(AT)
     async with network.api(AT) as api:
