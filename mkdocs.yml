@@ -145,6 +145,7 @@ nav:
       - reference/commands.md
       - reference/settings.md
       - reference/errors.md
+      - reference/health.md
       - reference/fhir_types.md
       - reference/fhir_limits.md
       - reference/hl7v2.md

@@ -129,6 +129,7 @@ def test_the_site_builds_in_strict_mode_with_its_references(tmp_path: Path) -> N
         "commands": "medlock legal-hold place",
         "settings": "api.public_url",
         "errors": "supply.not_custodian",
+        "health": "backup.missing",
         "actions": "record.put",
         "evidence": "test_receipts.py::test_a_receipt_verifies_offline",
         "state": "recall-named/",

@@ -1,7 +1,7 @@
 """Defines node warnings: problems that need an operator's attention even if the node is ready.
 
 The node's status, its log and the `medlock_warnings` metric all show the same warnings. To add one,
-add its code here, to `docs/monitoring.md` and to the web app's `network.warnings` texts, and
+add its code here, to `node.health.meanings` and to the web app's `network.warnings` texts, and
 append a function that yields it to `Health.warning_sources`.
 """
 

@@ -120,11 +120,6 @@ def test_every_code_is_in_the_table() -> None:
     assert {code for _, code, _ in TABLE.values()} == set(CODES)
 
 
-def test_every_code_is_explained_to_operators() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "monitoring.md").read_text()
-    assert [code for code in (*CODES, *WARNING_CODES) if f"| `{code}` | " not in page] == []
-
-
 @pytest.mark.parametrize("name", HARMLESS)
 def test_normal_situations_are_not_reasons(name: str) -> None:
     assert reasons(HARMLESS[name]) == ()
