@@ -1,5 +1,6 @@
 """`medlock record`: writes and reads encrypted health records."""
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -123,8 +124,10 @@ async def get(
 async def list_command(session: Session, patient: bytes | None) -> None:
     """List the current version of every record of a patient or an organization."""
     records = await session.api.person_items(endpoints.RECORDS, patient or session.wallet.author)
-    found = [_document(record.id, record.entry) for _, record in records]
-    print_document({"records": found}, _table(found))
+    found = []
+    for _, listed in records:
+        found.append(_document(listed.id, listed.entry) | {"erased": listed.erased})
+    print_document({"records": found}, _table(found, content=_content))
 
 
 @record.command()
@@ -134,7 +137,7 @@ async def history(session: Session, record: bytes) -> None:
     """List all versions of a record, with their author, time and transaction."""
     versions = session.api.items(endpoints.RECORD_VERSIONS, record)
     found = [_document(record, version) async for version in versions]
-    print_document({"id": record.hex(), "versions": found}, _table(found))
+    print_document({"id": record.hex(), "versions": found}, _table(found, change=_change))
 
 
 def _document(record: bytes, entry: RecordEntry) -> dict[str, Any]:
@@ -143,12 +146,25 @@ def _document(record: bytes, entry: RecordEntry) -> dict[str, Any]:
     return document | {"category": content and content["category"]}
 
 
-def _table(records: list[dict[str, Any]]) -> str:
+def _content(row: dict[str, Any]) -> str:
+    if row["erased"]:
+        return "erased"
+    if row["retracted"]:
+        return "retracted"
+    return "sealed"
+
+
+def _change(row: dict[str, Any]) -> str:
+    """Returns what a version did. The list of versions does not say which were erased since."""
+    return "retracted" if row["retracted"] else "written"
+
+
+def _table(records: list[dict[str, Any]], **last_column: Callable[[dict[str, Any]], str]) -> str:
     return column_table(
         records,
         record="id",
         version="version",
         author=lambda row: row["organization"] or "patient",
         time="timestamp_ms",
-        content=lambda row: "retracted" if row["retracted"] else "sealed",
+        **last_column,
     )

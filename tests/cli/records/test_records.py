@@ -499,6 +499,18 @@ def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> N
     assert cli.fails("erasure", "request", *both)["number"] == "E070"
 
 
+def test_an_erased_record_is_not_listed_as_sealed(cli: PatientCommands) -> None:
+    asked = cli.ok("erasure", "request", "--record", cli.record, "--as", cli.patient)
+    cli.ok("erasure", "approve", asked["erasure"], "--as", "hospital-a-administrator")
+    rows = cli.output("record", "list", "--as", cli.patient).splitlines()[1:]
+    contents = {row.split()[0]: row.split()[-1] for row in rows}
+    assert contents.pop(cli.record) == "erased"
+    assert set(contents.values()) == {"sealed"}
+    listed = cli.ok("record", "list", "--as", cli.patient)["records"]
+    assert [record["id"] for record in listed if record["erased"]] == [cli.record]
+    assert "sealed" not in cli.output("record", "history", cli.record, "--as", cli.patient)
+
+
 @pytest.mark.parametrize("scope", [(), ("--category", "restricted")])
 def test_erasure_status_reminds_until_the_wallet_forgets_the_keys(
     cli: PatientCommands, scope: tuple[str, ...]
