@@ -5,6 +5,7 @@ record, a large HL7 v2 message. Work counts as long once it has been seen to tak
 """
 
 import asyncio
+import threading
 import time
 from collections.abc import Callable, Hashable
 from typing import Final
@@ -21,32 +22,29 @@ OVERRUNS_MAX: Final = 6
 
 
 class Lanes:
-    """Runs `short_threads` short steps at a time. A step that outlasts `LONG_S` keeps its thread,
-    but leaves its place to the next one."""
+    """Runs `short_threads` short steps at a time. A step that gets no place within `LONG_S`
+    runs without one, because the steps ahead of it may have turned out to be long."""
 
     def __init__(self, short_threads: int) -> None:
         self._threads = ThreadWorkers(short_threads + OVERRUNS_MAX + LONG_REQUESTS_MAX)
-        self._short_places = asyncio.Semaphore(short_threads)
+        self._short_places = threading.Semaphore(short_threads)
         self._long_places = asyncio.Semaphore(LONG_REQUESTS_MAX)
         self._caller_locks = WeakValueDictionary[Hashable, asyncio.Lock]()
 
     async def run[T](self, work: Callable[[], T]) -> T:
         """Runs `work` as a step that is expected to be short."""
-        await self._short_places.acquire()
-        has_place = True
 
-        def leave() -> None:
-            nonlocal has_place
-            if has_place:
-                has_place = False
-                self._short_places.release()
+        # The step waits for its place in a thread. If it waited in the event loop, no thread could
+        # go straight on to the next step, which would make a burst of requests a third slower.
+        def in_turn() -> T:
+            has_place = self._short_places.acquire(timeout=LONG_S)
+            try:
+                return work()
+            finally:
+                if has_place:
+                    self._short_places.release()
 
-        overrun = asyncio.get_running_loop().call_later(LONG_S, leave)
-        try:
-            return await self._threads.run(work)
-        finally:
-            overrun.cancel()
-            leave()
+        return await self._threads.run(in_turn)
 
     async def run_long[T](self, caller: Hashable, work: Callable[[], T]) -> T:
         """Runs `work` after the other long steps of `caller`. Running them together would gain
