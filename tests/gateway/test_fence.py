@@ -30,6 +30,7 @@ from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import Ward, adt, merge, open_ward, oru, pid
 from tests.gateway.http.harness import SECRET, hospital, observation, patient
 from tests.node.api.solo import Solo
+from tests.support import campaign
 from tests.support.waiting import async_until
 
 DOCTOR = {"resourceType": "Practitioner", "identifier": [{"system": "urn:staff", "value": "7"}]}
@@ -240,11 +241,16 @@ async def lose_chain(ward: Ward) -> None:
 
 
 def cases() -> Iterator[Any]:
-    """Yields all combinations. Without `long` tests, each write and each fault still occurs."""
+    """Yields every fault for one write, and one fault for every write. The other combinations are
+    `long`, and the suite has only a sample of them."""
     faults = ("response", "process", "database", "folder", "chain", "canceled", "concurrent")
+    others = []
     for write, fault, arrival in product(WRITES, faults, ("before", "during", "after")):
-        is_usual = write == "numbered Patient" or (fault, arrival) == ("folder", "during")
-        yield pytest.param(write, fault, arrival, marks=() if is_usual else pytest.mark.long)
+        if write == "numbered Patient" or (fault, arrival) == ("folder", "during"):
+            yield write, fault, arrival
+        else:
+            others.append(pytest.param(write, fault, arrival, marks=pytest.mark.long))
+    yield from campaign.sample(others, 7)
 
 
 @pytest.mark.parametrize(("write", "fault", "arrival"), list(cases()))

@@ -1,4 +1,4 @@
-"""Random runs of seeds 1 to 200, and a pinned seed for each coverage goal.
+"""Random runs of the first seeds, and a pinned seed for each coverage goal.
 
 `scripts/campaign` runs thousands of seeds.
 """
@@ -48,10 +48,9 @@ def outcome_of(seed: int) -> Outcome:
     return run_checked(Run(seed))
 
 
-@pytest.mark.parametrize("first", range(1, 201, 20))
-def test_twenty_seeds_violate_no_invariant(first: int) -> None:
-    report = Report(first, first + 19, "commit")
-    for seed in range(first, first + 20):
+def test_twenty_seeds_violate_no_invariant() -> None:
+    report = Report(1, 20, "commit")
+    for seed in range(1, 21):
         report.add(outcome_of(seed))
     assert report.exit_code is ExitCode.PASS, "\n".join(report.lines())
     assert report.seeds == 20

@@ -1,6 +1,7 @@
 """Sizes of the tests that `scripts/campaign` runs for longer. The suite uses the small defaults."""
 
 import os
+from collections.abc import Sequence
 
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.internal.conjecture import providers
@@ -14,6 +15,13 @@ EXAMPLES_VARIABLE = "CAMPAIGN_EXAMPLES"
 def rounds(default: int) -> int:
     """Returns the number of rounds to run."""
     return int(os.environ.get(ROUNDS_VARIABLE, str(default)))
+
+
+def sample[T](cases: Sequence[T], step: int) -> Sequence[T]:
+    """Returns every `step`th case in the suite, and all cases in a campaign."""
+    if ROUNDS_VARIABLE in os.environ:
+        return cases
+    return cases[::step]
 
 
 def seed() -> int:

@@ -8,6 +8,7 @@ import sys
 from contextlib import closing
 from pathlib import Path
 from threading import active_count
+from typing import Any
 from unittest.mock import Mock
 from xml.etree.ElementTree import parse
 
@@ -18,13 +19,7 @@ from ledger.access.decision import decide
 from node.operator.errors import InvalidArgument
 from testnet.bench.decision import decision_ms
 from testnet.bench.machine import VerificationMeter, peak_with_children_mb, written_bytes
-from testnet.bench.main import (
-    audit_page,
-    network_startup,
-    notification_figures,
-    patient_search,
-    truckload_figures,
-)
+from testnet.bench.main import audit_page
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
 from tests.support import databases
@@ -75,37 +70,10 @@ def test_written_bytes_count_files_but_not_sockets(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-async def test_search_by_patient_costs_the_same_for_a_longer_record(tmp_path: Path) -> None:
-    *_, ratio = await patient_search(tmp_path / "search", 0.02, lambda _: None)
-    assert ratio.name == "search cost at 2,000 records relative to 100"
-    assert ratio.document()["met"], ratio
-
-
-@pytest.mark.long
-async def test_benchmark_times_the_notification_of_an_admission() -> None:
-    middle, slowest = await notification_figures(0.01, lambda _: None)
-    assert (middle.name, middle.aim) == ("write to notification, p50", 1_000)
-    assert 0 < middle.value <= slowest.value
-
-
-@pytest.mark.long
 async def test_a_page_of_audit_events_costs_the_same_for_a_longer_log(tmp_path: Path) -> None:
     *_, ratio = await audit_page(tmp_path / "audit", 0.12, lambda _: None)
     assert ratio.name == "AuditEvent page cost at 6,000 entries relative to 500"
     assert ratio.document()["met"], ratio
-
-
-@pytest.mark.long
-def test_benchmark_lists_the_stock_of_ten_thousand_lots() -> None:
-    command = [sys.executable, "-m", "medlock", "bench", "--expired-lots", "100", "--json"]
-    # The command fails if the list lacks any lot.
-    first, *_, last = json.loads(subprocess.check_output(command))["figures"]
-    assert (first["name"], first["aim"], first["at_most"]) == (
-        "stock list, 10,000 lots",
-        1_500,
-        True,
-    )
-    assert last["name"] == "alerts, with 100 expired lots of others"
 
 
 @pytest.mark.long
@@ -140,15 +108,6 @@ def test_benchmark_times_a_record_in_the_browser() -> None:
     assert 0 < figures[0]["value"] <= figures[1]["value"]
 
 
-@pytest.mark.long
-@pytest.mark.network
-def test_benchmark_times_the_startup_of_a_network(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("testnet.bench.startup.ROUNDS", 1)
-    figure = network_startup(lambda _: None)  # It raises if the FHIR write fails.
-    assert figure.value > 0
-    assert (figure.unit, figure.aim, figure.at_most) == ("v", 30_000, True)
-
-
 def test_decision_is_timed_without_the_cache_of_an_earlier_round(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -167,15 +126,6 @@ def test_plots_keep_every_point_inside_the_chart(tmp_path: Path) -> None:
         (left, low), (right, high) = ([float(it.attrib[at]) for at in ("cx", "cy")] for it in drawn)
         assert 70 <= left < right <= 600
         assert 40 <= high < low <= 290
-
-
-@pytest.mark.long
-@pytest.mark.network
-async def test_benchmark_captures_files_and_receives_a_truckload() -> None:
-    taken, memory = await truckload_figures(0.01, lambda _: None)  # It raises if a pack is missing.
-    assert taken.name == "capture of a truckload of 400 packs"
-    assert (taken.unit, taken.aim, taken.at_most) == ("v", 577_500, True)
-    assert (memory.unit, memory.aim, memory.at_most) == ("MB", 400, True)
 
 
 @pytest.mark.long
@@ -205,23 +155,48 @@ def test_peak_memory_includes_what_a_child_process_has_freed() -> None:
     assert with_child_mb > before_mb + 90
 
 
-@pytest.mark.long
-@pytest.mark.network
-def test_the_whole_benchmark_runs() -> None:
+@pytest.fixture(scope="module")
+def whole() -> dict[str, Any]:
+    """The figures of one small run of the whole benchmark, by name. The command fails if a write
+    does, or if a pack or lot is missing."""
     command = [sys.executable, "-m", "medlock", "bench", "--scale", "0.02", "--json"]
     # The benchmark's import must ignore the node that the caller's other commands use.
     variables = {**os.environ, "MEDLOCK_NODE": "another-node"}
     report = json.loads(subprocess.check_output(command, env=variables))
-    figures = {figure["name"]: figure for figure in report["figures"]}
-    assert figures["the same from 1,000 senders"]["value"] > 0
-    for name, aim in {
-        "during an import, relative to idle: ORU with five results": 9,
-        "varied FHIR resources imported on one node": 100,
-        "CPU time of all nodes per imported resource": 22,
-        "records, 50 per transaction": 240,
-    }.items():
-        assert figures[name]["value"] > 0
-        assert figures[name]["aim"] == aim
+    return {figure["name"]: figure for figure in report["figures"]}
+
+
+@pytest.mark.long
+@pytest.mark.network
+@pytest.mark.parametrize(
+    ("name", "unit", "aim"),
+    [
+        ("the same from 1,000 senders", "per kV", None),
+        ("during an import, relative to idle: ORU with five results", "×", 9),
+        ("varied FHIR resources imported on one node", "per kV", 100),
+        ("CPU time of all nodes per imported resource", "v", 22),
+        ("records, 50 per transaction", "per kV", 240),
+        ("new four-node network to first FHIR write", "v", 30_000),
+        ("stock list, 10,000 lots", "v", 1_500),
+        ("alerts, with 2,000 expired lots of others", "v", None),
+        ("capture of a truckload of 800 packs", "v", 577_500),
+        ("peak memory of a node and its view during that capture", "MB", 400),
+        ("write to notification, p50", "ms", 1_000),
+    ],
+)
+def test_the_whole_benchmark_measures(
+    whole: dict[str, Any], name: str, unit: str, aim: float | None
+) -> None:
+    figure = whole[name]
+    assert figure["value"] > 0
+    assert (figure["unit"], figure["aim"]) == (unit, aim)
+
+
+@pytest.mark.long
+@pytest.mark.network
+def test_search_by_patient_costs_the_same_for_a_longer_record(whole: dict[str, Any]) -> None:
+    ratio = whole["search cost at 2,000 records relative to 100"]
+    assert ratio["met"], ratio
 
 
 @pytest.mark.long

@@ -1,7 +1,8 @@
 """Submits edge case values for every field of every action to four real nodes with gateways. All
 nodes must keep responding, also after a restart.
 
-The ledger's edge case tests pin which values are accepted, and the error codes of the others.
+The ledger's edge case tests pin which values are accepted, and the error codes of the others. So the
+suite sends only a sample to the nodes, and `scripts/campaign` sends all.
 """
 
 import asyncio
@@ -66,13 +67,15 @@ from tests.ledger.edge_cases.trials import Case, Trial, try_all
 from tests.ledger.edge_cases.values import locations_of, replaced
 from tests.ledger.harness import ENCRYPTION, key, person
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, running
+from tests.support import campaign
 from tests.support.randomness import random_bytes
 from tests.support.waiting import POLL_S_MAX, async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 CONCURRENCY = 200
 READERS = 16
-PATIENTS_MIN = 200
+SAMPLE_STEP = 5
+PATIENTS_MIN = 40
 OPENERS = [f"hospital-b-nurse{number}" for number in range(16)]
 """Clinicians who take turns in emergency scenarios, because each has a share of ten."""
 RESOURCES = ("AuditEvent", "Consent")
@@ -305,6 +308,7 @@ def repeatable_trials() -> list[Trial]:
 
 async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
     accepted = [each for each in repeatable_trials() if each.outcome == "ok"]
+    accepted = campaign.sample(accepted, SAMPLE_STEP)
     codes, patients = await submit_accepted(network, [each.case for each in accepted])
     rejected = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}"
@@ -326,6 +330,7 @@ async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
 
 async def test_nodes_reject_the_edge_cases_that_the_ledger_rejects(network: Testnet) -> None:
     rejected = [each for each in repeatable_trials() if each.outcome != "ok"]
+    rejected = campaign.sample(rejected, SAMPLE_STEP)
     codes = await submit_rejected(network, [each.case for each in rejected])
     # A gateway opens epoch 1 by itself after a consent or key change, and may win that race.
     raced = ("key.unknown_epoch", 1, "ok")
