@@ -1,8 +1,8 @@
 """Submits edge case values for every field of every action to four real nodes with gateways. All
 nodes must keep responding, also after a restart.
 
-The ledger's edge case tests pin which values are accepted, and the error codes of the others. So the
-suite sends only a sample to the nodes, and `scripts/campaign` sends all.
+The ledger's edge case tests pin which values are accepted, and the error codes of the others. So
+the suite sends only a sample to the nodes, and `scripts/campaign` sends all.
 """
 
 import asyncio
