@@ -28,7 +28,8 @@ def install(folder: Path, *, next_release: bool = False) -> None:
     shutil.copytree(ROOT, folder / "clone", ignore=shutil.ignore_patterns(*NOT_IN_A_CLONE))
     if next_release:
         write_next_release(folder / "clone")
-    uv("venv", "--python", sys.executable, "venv")
+    # A link to the interpreter may lie in a home folder that the nodes' user cannot enter.
+    uv("venv", "--python", Path(sys.executable).resolve(), "venv")
     uv("build", "--python", "venv", "--wheel", "--out-dir", "dist", "clone")
     (wheel,) = folder.glob("dist/*.whl")
     options = ("--python", "venv", "--constraint", "clone/constraints.txt", "--compile-bytecode")
