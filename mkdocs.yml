@@ -140,6 +140,7 @@ nav:
       - guarantees.md
       - reliability.md
       - performance.md
+      - benchmarks.md
       - comparison.md
   - Reference:
       - reference/commands.md
@@ -164,6 +165,7 @@ nav:
       - contributing.md
       - recipes.md
       - containment.md
+      - speed.md
       - web-development.md
       - Protocol and rules:
           - consensus.md
