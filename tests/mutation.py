@@ -42,6 +42,7 @@ TESTS: Final = (
     "tests/node/blocks/test_engine.py",
     "tests/node/blocks/test_admission.py",
     "tests/node/blocks/test_useless_transactions.py",
+    "tests/chain/test_suites.py",
     "tests/ledger/test_prepare.py",
     "tests/ledger/governance/test_amendments.py",
     "tests/ledger/governance/test_restores.py",

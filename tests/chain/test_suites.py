@@ -13,14 +13,14 @@ from chain.genesis import Parameters
 from chain.keys import Domain, SigningKey, verify
 from chain.readiness import Readiness, SignedReadiness, check_readiness, sign_readiness
 from chain.signatures import Claim, verdicts
-from chain.transaction import SIGNED
+from chain.transaction import SIGNED, Approval
 from chain.validators import VALIDATORS, Validator, Validators, ValidatorSet
 from consensus.messages import PACKET, Packet, Signed
-from ledger.prepare import prepare
+from ledger.prepare import check_embedded_signatures, prepare
 from node.blocks.authentication import authenticate
 from simulator.consortium import enroll_action
-from tests.ledger.governance_harness import card_of
-from tests.ledger.harness import Harness
+from tests.ledger.governance_harness import announcement, card_of
+from tests.ledger.harness import Harness, genesis
 
 Change = Callable[[bytes], bytes]
 KEY = SigningKey(b"k" * 32)
@@ -44,6 +44,19 @@ def sender(change: Change) -> None:
         SIGNED.encode(replace(signed, signature=change(signed.signature))),
         Parameters(rules_version=2),
     )
+
+
+def approval(change: Change) -> None:
+    signed = Harness().prepared("admin-a", enroll_action(bytes(16))).signed
+    approvals = (Approval(bytes(16), KEY.public, change(SIGNATURE)),)
+    prepare(SIGNED.encode(replace(signed, approvals=approvals)), Parameters(rules_version=2))
+
+
+def transport_owner(change: Change) -> None:
+    harness = Harness()
+    action = announcement(harness, "hospital-a")
+    changed = replace(action, transport_signature=change(action.transport_signature))
+    check_embedded_signatures(harness.prepared("admin-a", changed), genesis().hash)
 
 
 def enrolled_key(change: Change) -> None:
@@ -71,6 +84,12 @@ def readiness(change: Change) -> None:
     check_readiness(from_document(SignedReadiness, document), NETWORK)
 
 
+def readiness_key(change: Change) -> None:
+    signed = sign_readiness(Readiness("a", KEY.public, 0, 0, 1), KEY, NETWORK)
+    changed = replace(signed.readiness, consensus_key=change(KEY.public))
+    check_readiness(replace(signed, readiness=changed), NETWORK)
+
+
 def card(change: Change) -> None:
     signed = card_of("other")
     document = to_document(replace(signed, signatures=tuple(map(change, signed.signatures))))
@@ -79,7 +98,11 @@ def card(change: Change) -> None:
 
 @pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
 @pytest.mark.parametrize(
-    "check", [sender, enrolled_key, validator_key, vote, certificate, readiness, card]
+    "check",
+    [
+        *(sender, approval, transport_owner, enrolled_key, validator_key),
+        *(vote, certificate, readiness, readiness_key, card),
+    ],
 )
 def test_unknown_suite_is_rejected_with_its_reason(
     check: Callable[[Change], None], change: Change

@@ -106,6 +106,15 @@ def test_certified_block_with_different_roots_stops_the_node() -> None:
             one.decide(Block(header, block.transactions))
 
 
+def test_a_certified_block_that_fails_at_the_switch_blames_the_setting() -> None:
+    with LoneValidator() as one:
+        one.node.engine._is_switching = True  # The simulator has no chain of 0.1.0rc1.
+        block = one.executed(one.transaction()).block
+        header = replace(block.header, state_root=b"\7" * 32)
+        with pytest.raises(Violation, match=r"E086\] switch_after names block 0"):
+            one.decide(Block(header, block.transactions))
+
+
 def test_other_history_causes_a_warning_and_its_next_block_stops_the_node() -> None:
     with LoneValidator() as one:
         ours, theirs = (one.executed(one.transaction()).block for _ in range(2))

@@ -14,10 +14,12 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import Block, transaction_root
-from chain.ownership import attachment_hash
+from chain.ownership import attachment_hash, owned
 from chain.transaction import SIGNED, AttachmentRef, SignedTransaction
+from chain.types import DAY_MS
 from ledger.ids import new_case_id
 from ledger.schema.care import EmergencyOpen
+from ledger.schema.consortium import OrganizationSuspend, ProposalOpen
 from ledger.schema.goods import PartyRegister
 from ledger.schema.identity import PrincipalEnroll
 from node.blocks.authentication import check_body
@@ -92,14 +94,33 @@ def timestamp_beyond_clock_skew(one: LoneValidator, faulty: bool) -> Executed:
 
 
 @rejected_as("block.time_off")
+def clock_has_jumped(one: LoneValidator, faulty: bool) -> Executed:
+    if faulty:
+        one.simulation.shift_clock("d", DAY_MS)
+    return validate(one, one.executed(one.transaction()).block)
+
+
+@rejected_as("block.time_off")
 def emergency_in_a_feigned_standstill(one: LoneValidator, faulty: bool) -> Executed:
     at_ms = one.node.engine.tip.header.timestamp_ms + (1 if faulty else 2)
+    return validate(one, one.executed(emergency(one), time_ms=at_ms).block)
+
+
+@rejected_as("block.time_off")
+def emergency_unless_the_standstill_is_real(one: LoneValidator, faulty: bool) -> Executed:
+    raw, at_ms = emergency(one), one.node.engine.tip.header.timestamp_ms + 1
+    if not faulty:
+        one.simulation.shift_clock("d", -DAY_MS)
+    return validate(one, one.executed(raw, time_ms=at_ms).block)
+
+
+def emergency(one: LoneValidator) -> bytes:
     owner = administrator_id("a")
     note = AttachmentRef(attachment_hash(b"note", owner), 4)
     opening = EmergencyOpen(new_case_id(bytes(16), bytes(16), owner), (), note.hash)
     raw = one.simulation.consortium._signed("a", bytes(16), one.now_ms, (opening,), (note,))
     one.hold(b"note")
-    return validate(one, one.executed(raw, time_ms=at_ms).block)
+    return raw
 
 
 # Size.
@@ -128,7 +149,23 @@ rejected_as("block.too_heavy")(
 )
 
 
+@rejected_as("block.too_heavy")
+def weight_of_transactions_in_the_mempool(one: LoneValidator, faulty: bool) -> Executed:
+    pooled = [one.pool(one.transaction()).prepared for _ in range(2)]
+    limit = sum(prepared.weight for prepared in pooled) - faulty
+    one.node.parameters = replace(one.node.parameters, block_weight_max=limit)
+    return validate(one, one.executed(*(prepared.raw for prepared in pooled)).block)
+
+
 # Transactions.
+
+
+@rejected_as("block.bad_transaction")
+def id_of_another_sender(one: LoneValidator, faulty: bool) -> Executed:
+    owner = administrator_id("b" if faulty else "a")
+    opening = ProposalOpen(owned(bytes(16), owner), OrganizationSuspend("c"))
+    raw = one.simulation.consortium.transaction("a", one.now_ms, opening)
+    return validate(one, one.executed(raw).block)
 
 
 @rejected_as("block.repeated_transaction")

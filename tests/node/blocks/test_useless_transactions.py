@@ -183,3 +183,12 @@ def test_decoding_stops_once_a_proposal_is_overweight() -> None:
         one.node.parameters = replace(one.node.parameters, block_weight_max=limit)
         with pytest.raises(InvalidBlock, match=r"^block\.too_heavy"):
             one.result(one.node.validate(block, fresh=True, certified=False))
+
+
+def test_a_proposal_that_repeats_a_transaction_is_not_decoded() -> None:
+    with LoneValidator() as one:
+        header = one.executed(one.transaction()).block.header
+        malformed = one.simulation.consortium.transaction("a", one.now_ms, ErasureAttest(b""))
+        block = Block(header, (malformed, malformed))
+        with pytest.raises(InvalidBlock, match=r"^block\.repeated_transaction"):
+            one.result(one.node.validate(block, fresh=True, certified=False))
