@@ -87,7 +87,8 @@ def readiness(change: Change) -> None:
 def readiness_key(change: Change) -> None:
     signed = sign_readiness(Readiness("a", KEY.public, 0, 0, 1), KEY, NETWORK)
     changed = replace(signed.readiness, consensus_key=change(KEY.public))
-    check_readiness(replace(signed, readiness=changed), NETWORK)
+    document = to_document(replace(signed, readiness=changed))
+    check_readiness(from_document(SignedReadiness, document), NETWORK)
 
 
 def card(change: Change) -> None:
