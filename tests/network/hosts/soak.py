@@ -16,6 +16,7 @@ from typing import Any
 from testnet.bench.machine import VerificationMeter
 from tests.network.hosts.clients import Client, WrongResponseError
 from tests.network.hosts.consortium import PATIENCE_S, Consortium, Host, founded
+from tests.network.hosts.history import Write
 from tests.network.hosts.usage import usage, write_plots
 from tests.network.hosts.workload import Chart, Doctor, Workload
 from tests.support import databases
@@ -73,6 +74,12 @@ class SteadyWorkload(Workload):
         """Returns how many requests of each kind have succeeded."""
         writes = Counter(each.protocol for each in self.history.acknowledged)
         return {**writes, "reads": len(self.history.served), "searches": len(self._searched)}
+
+    def stored(self) -> list[Write]:
+        # A search across patients warns until the gateway has all the records under a consent.
+        for own, other in zip(self._charts, reversed(self._charts), strict=True):
+            own.hospital.read(f"AllergyIntolerance?patient={other.patient}&_count=1", "TREAT")
+        return super().stored()
 
     def _share_charts(self) -> None:
         for chart, own, other in zip(self._charts, self._doctors, self._doctors[::-1], strict=True):
