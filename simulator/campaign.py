@@ -54,10 +54,10 @@ def run_all(
 def _outcomes(runs: Sequence[Run], jobs: int, *, real_signatures: bool) -> Iterator[Outcome | str]:
     """Executes `runs` in `jobs` worker processes, or in this process if one is enough. Yields each
     run's result, and an error message for each worker that died at startup."""
-    if min(jobs, len(runs)) == 1:
-        yield from map(partial(run_checked, real_signatures=real_signatures), runs)
-        return
     work = partial(run_and_clean_up, real_signatures=real_signatures)
+    if min(jobs, len(runs)) == 1:
+        yield from map(work, runs)
+        return
     seconds_max = 2 * SEED_S_MAX + KILL_S
     for result in worker_pool.results(
         runs, work, jobs=jobs, prepare=prepare_worker, seconds_max=seconds_max

@@ -1,5 +1,6 @@
 """Determinism of seeds, a short campaign, and the exit codes of `medlock simulate`."""
 
+import gc
 import json
 import os
 import signal
@@ -24,6 +25,7 @@ from simulator.run import Outcome, Run, run_seed
 from simulator.runtime.signatures import KeyedHashes
 from simulator.runtime.trace import Event, Trace
 from simulator.scenarios.scenario import swarm_rates
+from simulator.simulation import Simulation
 from tests.cli import terminal
 from tests.simulator.reports.worker_tasks import die
 
@@ -246,3 +248,17 @@ def test_catches_votes_that_are_never_persisted(monkeypatch: pytest.MonkeyPatch)
     assert outcome.invariant == "S7"
     assert outcome.last
     assert isinstance(Violation("S7", "a", 1, "x"), Exception)
+
+
+def test_a_single_job_keeps_no_finished_simulation() -> None:
+    def simulations() -> int:
+        return sum(isinstance(found, Simulation) for found in gc.get_objects())
+
+    gc.collect()
+    before, kept = simulations(), []
+    gc.disable()  # Otherwise, the result would depend on when a collection happens to start.
+    try:
+        run_all([Run(26), Run(27)], jobs=1, progress=lambda _: kept.append(simulations()))
+    finally:
+        gc.enable()
+    assert kept == [before, before]
