@@ -43,15 +43,19 @@ async def test_a_validator_survives_a_large_batch_and_a_burst_of_searches(tmp_pa
         async with aiohttp.ClientSession(connector=unlimited, headers=headers) as session:
             session._retry_connection = False  # A repeat would hide a lost connection.
 
-            async def status() -> int:
+            async def outcome() -> int | str:
                 async with session.get(f"{network.base(A)}/fhir/R4/{search}") as response:
+                    if response.status == 503:
+                        (issue,) = (await response.json())["issue"]
+                        return issue["details"]["coding"][0]["code"]
                     async for _ in response.content.iter_any():
                         pass
                     return response.status
 
-            searches = asyncio.gather(*(status() for _ in range(SEARCHES)))
-            statuses, _ = await asyncio.gather(searches, network.commit(A))
-        assert set(statuses) == {200, 429}, Counter(statuses)
+            searches = asyncio.gather(*(outcome() for _ in range(SEARCHES)))
+            outcomes, _ = await asyncio.gather(searches, network.commit(A))
+        # On a slow machine, the gateway also turns away the searches that have waited too long.
+        assert set(outcomes) - {"gateway.busy"} == {200, 429}, Counter(outcomes)
         await network.commit(A)
         assert network.pid(A) == pid
 

@@ -221,8 +221,16 @@ async def test_a_flood_of_backdated_events_stops_neither_votes_nor_others_scans(
     parked = []
     for number in range(30):
         await report(network, backdated(WHOLESALER, start_ms, number))
-        await network.commit(A)
-        assert await is_approved(network, A, pack)
+        height = await network.commit(A)
+
+        async def has_the_block(height: int = height) -> bool:
+            return (await network.get(A))["supply_view"]["height"] >= height
+
+        # A scan waits only two seconds for the view, which a slow machine can exceed.
+        await async_until(has_the_block, "the view", poll_s=0.01)
+        async with network.api(A) as api:
+            verdict = await api.get(endpoints.VERDICT, code=pack)
+        assert verdict.dispensable, verdict.findings
         parked.append((await network.get(A))["supply_view"]["parked"])
     assert any(parked)
     await assert_views_agree(network, tmp_path)
