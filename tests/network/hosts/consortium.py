@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+from node.health.condition import RECENT_S
 from testnet.transcript import Shell, console_blocks
 from tests.network.faults.namespaces import address, connected_namespaces, namespace_of
 from tests.network.harness import NODES
@@ -218,8 +219,9 @@ class Consortium(Shell):
             self.hosts[member].name_custodians()
 
     def wait_until_ready(self) -> None:
+        # On an idle chain, a node that has lost two proposals in a row stays unready for this long.
         for host in self.hosts.values():
-            host.wait_until_ready()
+            host.wait_until_ready(RECENT_S + PATIENCE_S)
 
     def _guide(self) -> str:
         text = (ROOT / "docs" / "operating.md").read_text("utf-8")
