@@ -1,7 +1,9 @@
 """Admission, which is strict for API clients and lenient for gossip."""
 
 import asyncio
+import gc
 import threading
+import weakref
 from contextlib import closing
 
 import pytest
@@ -48,6 +50,15 @@ def test_client_gets_a_ledger_rejection_immediately() -> None:
         assert code_and_field(admitted(one, second)) == ("principal.exists", "actions[0].principal")
         assert isinstance(admitted(one, second, strict=False), Admitted)
         assert isinstance(admitted(one, first), OnChain)
+
+
+@pytest.mark.parametrize("fault", ["malformed", "expired"])
+def test_a_refused_transaction_is_not_kept_in_memory(fault: str) -> None:
+    with LoneValidator() as one:
+        raw = b"malformed" if fault == "malformed" else one.transaction(valid_ms=-60_000)
+        refusal = weakref.ref(admitted(one, raw))
+        gc.collect()
+        assert refusal() is None
 
 
 def test_client_is_told_which_attachment_is_missing() -> None:
