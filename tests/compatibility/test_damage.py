@@ -72,15 +72,17 @@ def test_single_node_reports_a_truncated_tree_and_is_repaired(medlock: Terminal,
     # An import saves the tree to a file, which otherwise takes 32,768 changes.
     shutil.rmtree("node/data")
     ok(medlock, "chain import chain.bin --dir node")
-    tree = max(Path("node/data").glob("tree-*"))
+    # Which of the tree's files has an entry depends on the sample.
+    segments = list(Path("node/data").glob("tree-*"))
     with running(medlock, "node") as get:
         get("/readyz")
-        os.truncate(tree, 0)
+        for segment in segments:
+            os.truncate(segment, 0)
         with pytest.raises(AssertionError) as refused:
             get(f"/v1/state/{b'parameters'.hex()}?proof=1")
         problem = json.loads(refused.value.args[0])
         assert (problem["status"], problem["code"]) == (500, "store.damaged")
-        assert f"in data/{tree.name};" in problem["detail"]
+        (tree,) = [path for path in segments if f"in data/{path.name};" in problem["detail"]]
         status = medlock.run("status", "--dir", "node", "--json").document
         (reason,) = status["reasons"]
         assert reason["code"] == "store.damaged"
@@ -89,7 +91,7 @@ def test_single_node_reports_a_truncated_tree_and_is_repaired(medlock: Terminal,
 
     error = refusal_to_run()
     assert error["number"] == "E051"
-    assert f"{tree} is truncated" in error["cause"]
+    assert any(f"{segment} is truncated" in error["cause"] for segment in segments)
     move, rebuild = advised_commands(error["fix"])
     subprocess.run(move.split(), check=True)
     before = hashes("node/data.damaged")

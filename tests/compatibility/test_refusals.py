@@ -194,8 +194,9 @@ def test_other_versions_are_refused(
     program = f"{prepare() or ''}\nfrom medlock.__main__ import main\nmain()"
     arguments, before = [*command.split(), "--json"], hashes()
     if command == RUN:
+        # Without -P, the folder node/supply would hide the package of that name.
         ended = subprocess.run(
-            [sys.executable, "-c", program, *arguments],
+            [sys.executable, "-P", "-c", program, *arguments],
             capture_output=True,
             text=True,
             timeout=60,
