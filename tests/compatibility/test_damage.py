@@ -21,8 +21,8 @@ from tests.support.randomness import random_bytes
 
 
 @pytest.fixture(autouse=True)
-def ids(medlock: Terminal) -> Any:
-    found = unpack(VERSIONS[-1], Path())
+def ids(medlock: Terminal, request: pytest.FixtureRequest) -> Any:
+    found = unpack(getattr(request, "param", VERSIONS[-1]), Path())
     agree_to_switch(medlock, "node")
     return found
 
@@ -68,21 +68,21 @@ def test_truncated_table_is_named(
     assert advised_commands(error["fix"]) == [move]
 
 
+# The state of 0.1.0rc2's sample fits into one bucket, which a running node keeps in memory.
+@pytest.mark.parametrize("ids", ["0.1.0rc1"], indirect=True)
 def test_single_node_reports_a_truncated_tree_and_is_repaired(medlock: Terminal, ids: Any) -> None:
     # An import saves the tree to a file, which otherwise takes 32,768 changes.
     shutil.rmtree("node/data")
     ok(medlock, "chain import chain.bin --dir node")
-    # Which of the tree's files has an entry depends on the sample.
-    segments = list(Path("node/data").glob("tree-*"))
+    tree = max(Path("node/data").glob("tree-*"))
     with running(medlock, "node") as get:
         get("/readyz")
-        for segment in segments:
-            os.truncate(segment, 0)
+        os.truncate(tree, 0)
         with pytest.raises(AssertionError) as refused:
             get(f"/v1/state/{b'parameters'.hex()}?proof=1")
         problem = json.loads(refused.value.args[0])
         assert (problem["status"], problem["code"]) == (500, "store.damaged")
-        (tree,) = [path for path in segments if f"in data/{path.name};" in problem["detail"]]
+        assert f"in data/{tree.name};" in problem["detail"]
         status = medlock.run("status", "--dir", "node", "--json").document
         (reason,) = status["reasons"]
         assert reason["code"] == "store.damaged"
@@ -91,7 +91,7 @@ def test_single_node_reports_a_truncated_tree_and_is_repaired(medlock: Terminal,
 
     error = refusal_to_run()
     assert error["number"] == "E051"
-    assert any(f"{segment} is truncated" in error["cause"] for segment in segments)
+    assert f"{tree} is truncated" in error["cause"]
     move, rebuild = advised_commands(error["fix"])
     subprocess.run(move.split(), check=True)
     before = hashes("node/data.damaged")
