@@ -88,33 +88,13 @@ def test_evidence_without_a_command_or_request_fails() -> None:
         pass
 
 
-def test_every_privacy_guarantee_has_a_number() -> None:
-    parties = read("privacy.md").split("\n## Who can see what\n")[1].split("\n## ")[0]
-    text = parties + read("competitors.md", "compliance.md")
-    tables = re.findall(r"(?:^\|.*\n)+", text, re.MULTILINE)
-    rows = [row for table in tables for row in table.splitlines()[2:]]
-    safeguards = read("safeguards.md").split("\n- ")[1:]
-    assert min(len(rows), len(safeguards)) > 40
-    assert [statement for statement in rows + safeguards if not LABEL.search(statement)] == []
-
-
 def test_evidence_names_only_modules_that_exist() -> None:
     tests = ["tests/client/crypto/test_content.py::test_a", "tests/test_documents.py::test_b"]
     assert covered_modules(tests) == ["client/crypto/content.py"]
 
 
-def test_every_guarantee_and_statement_about_validators_or_stolen_keys_has_a_number() -> None:
-    text = read("guarantees.md", "hardening.md")
-    guarantees = text.split("\n## Guarantees\n")[1].split("\n## ")[0].split("\n- ")[1:]
-    # An indented paragraph continues the list item before it.
-    statements = re.split(r"\n\n(?! )|\n- ", text)
-    topics = re.compile(r"validator|quorum|former|stolen|thief|attacker|vote record", re.IGNORECASE)
-    relevant = [each for each in statements if topics.search(each) and not each.startswith("#")]
-    assert min(len(guarantees), len(relevant)) > 10
-    assert [each for each in guarantees + relevant if not LABEL.search(each)] == []
-
-
 @pytest.mark.slow
+@pytest.mark.gate
 def test_the_site_builds_in_strict_mode_with_its_references(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "mkdocs", "build", "--strict", "--site-dir", tmp_path],

@@ -106,6 +106,7 @@ def migration_lines(schema: Primary) -> Iterator[str]:
         yield f"migration {schema.name} {number}: {' '.join(statement.split())}"
 
 
+@pytest.mark.gate
 def test_the_list_matches_the_code(request: pytest.FixtureRequest) -> None:
     paths = (path for each in PACKAGES for path in (ROOT / each).rglob("*.py"))
     found = {line for path in paths for line in names_in(path)}

@@ -43,6 +43,7 @@ def test_finds_vague_names_and_hidden_conditions(source: str, expected: list[str
     assert [advice for _, advice in faults(source)] == expected
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("package", [name for name in PACKAGES if name != "tests"])
 def test_the_source_has_none(package: str) -> None:
     found = []

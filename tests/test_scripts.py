@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from docs.generated.evidence import marked_tests
 from tests.support.waiting import TIMEOUT_S, until
 
 ROOT = Path(__file__).parents[1]
@@ -40,7 +41,7 @@ def start(path: Path, tools: dict[str, str], *arguments: str) -> subprocess.Pope
     )
 
 
-@pytest.mark.parametrize("tier", [("full",), ("all",)], ids=str)
+@pytest.mark.parametrize("tier", [("gate",), ("full",), ("all",)], ids=str)
 @pytest.mark.parametrize(
     ("tools", "code"),
     [
@@ -101,11 +102,57 @@ def test_a_signal_stops_both_tests_and_checks(
     until(lambda: not any(Path(f"/proc/{each.read_text().strip()}").exists() for each in pids))
 
 
-def collect(*arguments: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "pytest", "-q", "--collect-only", "-p", "no:cacheprovider"]
+def run_pytest(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [*command, *arguments], cwd=ROOT, capture_output=True, text=True, check=False
+        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *arguments],
+        cwd=ROOT,
+        env=os.environ | variables,
+        capture_output=True,
+        text=True,
+        check=False,
     )
+
+
+def collect(*arguments: str) -> subprocess.CompletedProcess[str]:
+    return run_pytest("--collect-only", *arguments)
+
+
+@pytest.mark.long
+@pytest.mark.gate
+def test_every_guarantee_has_a_test_in_the_gate() -> None:
+    evidence = marked_tests()
+    files = {test.partition("::")[0] for tests in evidence.values() for test in tests}
+    done = collect("--tier", "gate", *sorted(files))
+    assert done.returncode == pytest.ExitCode.OK, done.stdout + done.stderr
+    in_gate = {line.partition("[")[0] for line in done.stdout.splitlines()}
+    lacking = [number for number, tests in evidence.items() if in_gate.isdisjoint(tests)]
+    assert not lacking, "mark the cheapest test of each of these guarantees as `gate`"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("tier", "allowed", "outcome"),
+    [
+        ("gate", "", "1 error"),
+        ("all", "weed,test,", "1 error"),
+        ("gate", "weed,chromium-headless-shell", "1 skipped"),
+    ],
+)
+def test_a_missing_program_fails_the_run_unless_that_is_allowed(
+    tmp_path: Path, tier: str, allowed: str, outcome: str
+) -> None:
+    test = "tests/web/test_tutorial.py"
+    done = run_pytest("--tier", tier, test, PATH=str(tmp_path), ALLOWED_SKIPS=allowed)
+    assert outcome in done.stdout.splitlines()[-1], done.stdout
+    assert "apt-get install chromium-headless-shell" in done.stdout
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("tier", ["gate", "all"])
+def test_missing_test_data_ends_the_run_before_it_starts(tmp_path: Path, tier: str) -> None:
+    done = run_pytest("--tier", tier, MEDLOCK_TEST_DATA=str(tmp_path), ALLOWED_SKIPS="")
+    assert done.returncode == pytest.ExitCode.USAGE_ERROR, done.stdout
+    assert f"test data not found: {tmp_path / 'fhir'}. Set MEDLOCK_TEST_DATA" in done.stderr
 
 
 @pytest.mark.long
@@ -125,6 +172,8 @@ def test_the_quick_tier_finds_its_tests() -> None:
         ("full", "tests/fuzz/test_principals.py", True),
         ("full", "tests/network/test_wheel.py", False),
         ("full", "tests/gateway/fhir/http/test_us_core.py", False),  # It needs third-party files.
+        ("gate", "tests/gateway/fhir/http/test_us_core.py", False),
+        ("gate", "tests/network/test_wheel.py", True),
         ("all", "tests/network/test_wheel.py", True),
     ],
 )

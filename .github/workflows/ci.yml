@@ -16,16 +16,20 @@ jobs:
     container:
       image: python:3.15-bookworm
       options: --privileged # The partition tests create network namespaces.
-    timeout-minutes: 360
+    timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 45 }}
     env:
-      # Hosted runners lack the third-party test data, so the tests that need it are skipped.
-      MEDLOCK_REQUIRE_TEST_DATA: ""
-      # The image has no micromamba, which installs the S3 server and Compose.
-      OPTIONAL_PROGRAMS: weed docker-compose
+      # Hosted runners lack the third-party test data. The image has no micromamba, which installs
+      # the S3 server and Compose.
+      ALLOWED_SKIPS: test data,weed,docker-compose
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$PWD"
-      - run: .ci/run
+      - name: The gate
+        if: github.event_name != 'schedule'
+        run: .ci/run
+      - name: All tests
+        if: github.event_name == 'schedule'
+        run: .ci/run all
       - name: Nightly campaign
         if: github.event_name == 'schedule'
         run: scripts/campaign --seeds ${{ github.run_number }}..${{ github.run_number }}

@@ -41,6 +41,7 @@ def test_rejects_invisible_and_ambiguous_text(text: str) -> None:
     assert (refused.value.code, refused.value.field) == ("text.unclear", "members[0].name")
 
 
+@pytest.mark.slow
 def test_rejects_every_character_that_python_classifies_as_invisible() -> None:
     for number in (*range(0xD800), *range(0xE000, sys.maxunicode + 1)):
         character = chr(number)

@@ -113,6 +113,7 @@ def test_usage_error_points_to_the_commands_help(medlock: Terminal) -> None:
     assert "fix: medlock receipt get --help" in failure.err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "code"),
     [("run --dir .", 3), ("receipt verify README.md --genesis README.md", 3), ("simulate", 4)],

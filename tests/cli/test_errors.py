@@ -98,6 +98,7 @@ def test_unexpected_exception_hides_its_message() -> None:
     assert "KeyError" in error.cause
 
 
+@pytest.mark.slow
 def test_exit_code_survives_unwritable_output(tmp_path: Path) -> None:
     command = [sys.executable, "-P", "-m", "cli", "run", "--dir", str(tmp_path)]
     with Path("/dev/full").open("wb") as full:

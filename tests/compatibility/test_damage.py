@@ -41,6 +41,7 @@ def hashes(folder: str) -> dict[str, int]:
     return {file.name: hash(file.read_bytes()) for file in Path(folder).iterdir()}
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("cut_bytes", [4_096, None])
 @pytest.mark.parametrize(
     ("database", "part"), [("data", "chain"), ("attachments/index", "attachments")]
@@ -69,6 +70,7 @@ def test_truncated_table_is_named(
 
 
 # The state of 0.1.0rc2's sample fits into one bucket, which a running node keeps in memory.
+@pytest.mark.gate
 @pytest.mark.parametrize("ids", ["0.1.0rc1"], indirect=True)
 def test_single_node_reports_a_truncated_tree_and_is_repaired(medlock: Terminal, ids: Any) -> None:
     # An import saves the tree to a file, which otherwise takes 32,768 changes.

@@ -186,6 +186,7 @@ def hashes() -> dict[Path, bytes | None]:
     }
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(("prepare", "command", "code", "advice"), CASES.values(), ids=CASES)
 def test_other_versions_are_refused(
     medlock: Terminal, prepare: Callable[[], str | None], command: str, code: str, advice: str

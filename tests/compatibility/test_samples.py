@@ -18,6 +18,7 @@ def ids(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
     return unpack(request.param, tmp_path)
 
 
+@pytest.mark.gate
 def test_node_directory_and_wallet(medlock: Terminal, ids: Any) -> None:
     ok(medlock, "inspect --deep --dir node")
     agree_to_switch(medlock, "node")
@@ -36,6 +37,7 @@ def test_node_directory_and_wallet(medlock: Terminal, ids: Any) -> None:
         assert [each["epcList"] for each in results["resultsBody"]["eventList"]] == [[VIAL]]
 
 
+@pytest.mark.gate
 def test_backup_and_export(medlock: Terminal, ids: Any) -> None:
     verified = ok(medlock, "chain verify chain.bin --genesis node/genesis.json")
     assert verified.startswith(f"VALID height {ids['height']},")

@@ -93,6 +93,7 @@ async def test_each_consumer_defers_a_failed_action_and_retries_it(
                 assert (heights[consumer.name], 0) in processed[consumer.name]
 
 
+@pytest.mark.slow
 async def test_no_decodable_action_stops_or_stalls_a_gateway(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     consent = await harness.grant()
@@ -107,6 +108,7 @@ async def test_no_decodable_action_stops_or_stalls_a_gateway(harness: Harness) -
         await settled(harness, gateway)
 
 
+@pytest.mark.slow
 async def test_no_decodable_action_ends_an_event_stream(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     consent = await harness.grant()

@@ -303,6 +303,7 @@ async def test_parts_of_any_age_end_like_an_untouched_node(
 
 @pytest.mark.guarantee("P64")
 @pytest.mark.long
+@pytest.mark.gate
 async def test_nothing_is_attested_while_the_former_sqlite_database_exists(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -404,6 +405,7 @@ async def test_nothing_is_attested_while_the_node_has_content_of_lost_blocks(
 
 @pytest.mark.guarantee("L7")
 @pytest.mark.long
+@pytest.mark.gate
 @pytest.mark.usefixtures("quick")
 async def test_attestation_covers_restored_objects_that_an_earlier_erasure_had_deleted(
     tmp_path: Path,
@@ -424,6 +426,7 @@ async def test_attestation_covers_restored_objects_that_an_earlier_erasure_had_d
 
 @pytest.mark.guarantee("L8")
 @pytest.mark.long
+@pytest.mark.gate
 @pytest.mark.usefixtures("quick")
 async def test_objects_that_appear_under_a_running_node_hold_back_its_next_attestation(
     tmp_path: Path,

@@ -5,6 +5,7 @@ from itertools import count
 from random import Random
 from typing import Any, Final
 
+import pytest
 from msgspec.structs import replace
 
 from chain.block import OK
@@ -80,6 +81,7 @@ class Traffic:
         )
 
 
+@pytest.mark.slow
 def test_random_blocks_have_the_same_outcome_if_nothing_is_remembered() -> None:
     codes = set()
     for _ in range(examples(100)):

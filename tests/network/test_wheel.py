@@ -21,7 +21,7 @@ from tests.network.transcript import document_shell
 from tests.support import zygote
 from tests.support.programs import UV
 from tests.web.every_page import every_page
-from tests.web.harness import CHROMIUM, Consortium, Devices, launch
+from tests.web.harness import CHROMIUM, NO_CHROMIUM, Consortium, Devices, launch
 from web.libraries import NODE_JS
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -151,6 +151,7 @@ def printed(installed: Project) -> Iterator[str]:
         installed.run("medlock", "testnet", "down")
 
 
+@pytest.mark.gate
 def test_every_installed_module_can_be_imported(installed: Project, wheel: Path) -> None:
     """The build rewrites imports, so the other tests do not run the code that users install."""
     paths = [name.removesuffix(".py") for name in contents(wheel) if name.endswith(".py")]
@@ -161,6 +162,7 @@ def test_every_installed_module_can_be_imported(installed: Project, wheel: Path)
     installed.run("python", "-W", "error", "-c", "from medlock import *")
 
 
+@pytest.mark.gate
 def test_the_wheel_contains_every_data_file(wheel: Path) -> None:
     """`package-data` in pyproject.toml names packages, so moving a data file can drop it."""
     names = set(contents(wheel))
@@ -178,6 +180,7 @@ def test_the_wheel_contains_every_data_file(wheel: Path) -> None:
     assert data_files - names == set()
 
 
+@pytest.mark.gate
 def test_the_tutorial_works_with_the_installed_wheel(
     installed: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -199,7 +202,8 @@ def test_a_network_runs_with_its_samples_and_demos(installed: Project, printed: 
     assert "steps: passed" in installed.run("medlock", "testnet", "demo", "supply")
 
 
-@pytest.mark.skipif(CHROMIUM is None, reason="chromium is not on the PATH")
+@pytest.mark.gate
+@pytest.mark.skipif(CHROMIUM is None, reason=NO_CHROMIUM)
 def test_every_page_is_served_without_node_js(installed: Project, printed: str) -> None:
     consortium = Consortium(installed.path / ".medlock" / "testnet", installed.programs / "medlock")
     with sync_playwright() as playwright, launch(playwright) as browser:

@@ -554,6 +554,7 @@ async def test_nothing_is_attested_while_the_object_may_exist(node: Node, fault:
 
 
 @pytest.mark.guarantee("P36")
+@pytest.mark.gate
 async def test_versioning_that_is_enabled_later_stops_deletions_and_attestations(
     node: Node,
 ) -> None:

@@ -38,6 +38,7 @@ def simulate(capsys: pytest.CaptureFixture[str]) -> Simulate:
     return partial(terminal.Terminal(capsys).run, "simulate")
 
 
+@pytest.mark.slow
 def test_first_seeds_violate_no_invariant() -> None:
     """`test_many_seeds.py` runs 200 seeds, and `scripts/campaign` thousands."""
     report = run_all([Run(seed) for seed in range(1, 6)], jobs=1)
@@ -72,12 +73,14 @@ def test_different_seeds_have_different_traces() -> None:
     assert run_seed(3).trace_hash != run_seed(12).trace_hash
 
 
+@pytest.mark.slow
 def test_real_signatures_give_the_same_result_as_keyed_hashes() -> None:
     outcome = run_seed(11, real_signatures=True)
     assert outcome.passed
     assert outcome.acknowledged == run_seed(11).acknowledged
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["--seeds", "--repro"])
 def test_scenario_can_use_real_signatures(
     simulate: Simulate, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, mode: str
@@ -117,6 +120,7 @@ def test_trace_hash_covers_every_event() -> None:
     assert one.hash != other.hash
 
 
+@pytest.mark.slow
 def test_trace_file_has_one_event_per_line(simulate: Simulate, tmp_path: Path) -> None:
     file = tmp_path / "trace.jsonl"
     outcome = simulate("--repro", "3", "--trace", str(file))
@@ -126,6 +130,7 @@ def test_trace_file_has_one_event_per_line(simulate: Simulate, tmp_path: Path) -
     assert [each["at_us"] for each in events] == sorted(each["at_us"] for each in events)
 
 
+@pytest.mark.slow
 def test_passing_campaign_exits_with_0_and_writes_reports(
     simulate: Simulate, tmp_path: Path
 ) -> None:
@@ -209,6 +214,7 @@ def test_detects_a_different_trace_hash_on_the_second_run(monkeypatch: pytest.Mo
     assert found.nondeterministic == ["seed 50: trace hashes differ: a and b"]
 
 
+@pytest.mark.slow
 def test_dead_worker_fails_the_campaign(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(campaign, "prepare_worker", die)
     monkeypatch.setattr("simulator.worker_pool.DEATHS_IN_A_ROW_MAX", 2)

@@ -57,6 +57,7 @@ def test_block_takes_four_syncs_on_each_node_and_six_in_a_row(
         assert slow_s - fast_s == pytest.approx(6 * SYNC_S, abs=SYNC_S / 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("n", "loss"), [(1, "lost"), (1, "torn"), (4, "lost"), (4, "torn")])
 def test_all_nodes_lose_power_at_every_write(
     n: int, loss: Loss, monkeypatch: pytest.MonkeyPatch

@@ -48,6 +48,7 @@ def outcome_of(seed: int) -> Outcome:
     return run_checked(Run(seed))
 
 
+@pytest.mark.gate
 def test_twenty_seeds_violate_no_invariant() -> None:
     report = Report(1, 20, "commit")
     for seed in range(1, 21):

@@ -199,6 +199,7 @@ def test_core_is_a_quorum_of_every_pending_validator_set() -> None:
         assert len({"a", "b", "c", "d", "e"}.intersection(core)) >= 4
 
 
+@pytest.mark.slow
 def test_no_reachable_validator_set_has_more_than_f_faulty_members() -> None:
     profile = FaultProfile(
         4,

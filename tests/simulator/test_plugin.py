@@ -85,6 +85,7 @@ def test_coexists_with_ordinary_asyncio_tests(pytester: pytest.Pytester) -> None
     pytester.runpytest(*arguments).assert_outcomes(passed=3)
 
 
+@pytest.mark.slow
 def test_loads_nothing_in_a_project_that_does_not_use_it(pytester: pytest.Pytester) -> None:
     project(
         pytester,

@@ -39,6 +39,11 @@ def process_cpu_s(pid: int) -> float:
     return _parent_and_cpu_s(pid)[1]
 
 
+def own_cpu_s() -> float:
+    """Returns the CPU seconds used so far by this process and the children that have ended."""
+    return sum(os.times()[:4])
+
+
 def total_cpu_s() -> float:
     """Returns the CPU seconds used so far by this process and all its descendants.
 
@@ -50,7 +55,7 @@ def total_cpu_s() -> float:
             with suppress(OSError):  # The process has exited.
                 parent, used_s = _parent_and_cpu_s(pid)
                 children[parent].append((pid, used_s))
-    total_s, pending = sum(os.times()[:4]), [os.getpid()]
+    total_s, pending = own_cpu_s(), [os.getpid()]
     while pending:
         for pid, used_s in children.pop(pending.pop(), ()):
             total_s += used_s

@@ -33,7 +33,8 @@ SECRET_KEY: Final = "secret-of-the-test-object-store"
 NEEDS_SERVER: Final = [
     pytest.mark.long,
     pytest.mark.skipif(
-        shutil.which("weed") is None, reason="needs SeaweedFS: put its `weed` program on the PATH"
+        shutil.which("weed") is None,
+        reason="weed is missing: micromamba install -c conda-forge seaweedfs",
     ),
 ]
 _BUCKET: Final = "documents"

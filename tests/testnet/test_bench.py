@@ -23,7 +23,7 @@ from testnet.bench.main import audit_page
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
 from tests.support import databases
-from tests.web.harness import CHROMIUM
+from tests.web.harness import CHROMIUM, NO_CHROMIUM
 
 
 def test_meter_takes_a_sample_even_if_stopped_immediately_and_leaves_no_thread() -> None:
@@ -96,7 +96,7 @@ def test_benchmark_finds_people_at_three_hospitals() -> None:
 
 @pytest.mark.long
 @pytest.mark.network
-@pytest.mark.skipif(CHROMIUM is None, reason="chromium is not on the PATH")
+@pytest.mark.skipif(CHROMIUM is None, reason=NO_CHROMIUM)
 def test_benchmark_times_a_record_in_the_browser() -> None:
     command = [sys.executable, "-m", "medlock", "bench", "--browser", "--scale", "0.01", "--json"]
     figures = json.loads(subprocess.check_output(command))["figures"]

@@ -229,6 +229,7 @@ def test_failed_start_leaves_its_error_in_the_console_log(tmp_path: Path) -> Non
     assert "E001" in processes.console_tail(directory)
 
 
+@pytest.mark.slow
 def test_medlock_variables_are_not_passed_to_nodes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,7 +23,7 @@ from tests.upgrade.saved_feed import (
 )
 from tests.upgrade.saved_network import unpack
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.gate]
 Chart = dict[str, Any]
 SAVED: dict[str, Chart] = json.loads((FOLDER / "charts.json").read_bytes())
 

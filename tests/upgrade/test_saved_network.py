@@ -19,7 +19,7 @@ from tests.support import zygote
 from tests.support.waiting import until
 from tests.upgrade.saved_network import CHAIN_EXPORT, load_answers, unpack
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.gate]
 Answers = dict[str, Any]
 UNBACKED_PRODUCT = ("01/09521141200032", "")
 UNBACKED_LOT = "01/09521141200032/10/COUNT"

@@ -30,7 +30,7 @@ from tests.support.file_hashes import file_hashes
 from tests.support.waiting import TIMEOUT_S, async_until, until
 from tests.upgrade.saved_network import CHAIN_EXPORT, load_answers, unpack
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.gate]
 ANSWERS = load_answers()
 HEIGHT: int = ANSWERS["height"]
 HASH: str = ANSWERS["block_hash"]

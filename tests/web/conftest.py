@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Browser, Page, Playwright, sync_playwright
 
 from tests.web.checks import loaded
-from tests.web.harness import CHROMIUM, Consortium, Devices, launch
+from tests.web.harness import CHROMIUM, NO_CHROMIUM, Consortium, Devices, launch
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -42,7 +42,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
 def playwright() -> Iterator[Playwright]:
     """Ends with this folder, because no async test can run while Playwright is active."""
     if CHROMIUM is None:
-        pytest.skip("chromium is not on the PATH")
+        pytest.skip(NO_CHROMIUM)
     with sync_playwright() as started:
         yield started
 

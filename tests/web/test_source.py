@@ -78,6 +78,7 @@ def test_the_import_map_has_every_module_that_a_library_imports() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.gate
 def test_types_and_format() -> None:
     done = subprocess.run(
         [*npm(), "run", "check"], cwd=STATIC.parent, capture_output=True, text=True, check=False

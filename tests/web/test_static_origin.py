@@ -111,6 +111,7 @@ def test_only_the_user_changes_the_node(
 
 
 @pytest.mark.guarantee("G26")
+@pytest.mark.gate
 @pytest.mark.parametrize("claim", ["genesis_hash", "token_endpoint"])
 def test_nothing_is_signed_for_another_network_or_node(
     devices: Devices, consortium: Consortium, app: str, claim: str
@@ -157,6 +158,7 @@ def test_policy_allows_only_the_listed_nodes(
 
 
 @pytest.mark.guarantee("G30")
+@pytest.mark.gate
 def test_only_the_user_switches_to_an_apps_node_and_never_inside_a_frame(
     devices: Devices, consortium: Consortium, patient: Patient, app: str, site: tuple[str, str]
 ) -> None:

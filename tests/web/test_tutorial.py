@@ -69,6 +69,7 @@ def people(browser: Browser, consortium: Consortium, devices: Devices) -> Iterat
     assert [each for each in (*map(str.encode, PLAINTEXTS), *notes) if each in received] == []
 
 
+@pytest.mark.gate
 def test_runs_the_patient_tutorial_in_the_web_app(people: People) -> None:
     denied_asked_and_permitted(people)
     read_seen_and_revoked(people)

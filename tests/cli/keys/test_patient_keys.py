@@ -57,6 +57,7 @@ def changes(cli: PatientCommands, *options: str) -> list[Any]:
 
 
 @pytest.mark.guarantee("G15", "P53", "P52")
+@pytest.mark.slow
 def test_patient_is_activated_from_two_terminals(cli: PatientCommands, home: Path) -> None:
     before = set(cli.path.rglob("*.wallet"))
     bundle = cli.file("new.json", json.dumps({"resourceType": "Patient", "id": "new"}))
@@ -114,6 +115,7 @@ def test_recovery_is_proposed_approved_canceled_overruled_and_completed(
     assert changes(cli, "--as", "phone")[-1]["status"] == "completed"
 
 
+@pytest.mark.slow
 def test_recovery_sheet_restores_a_working_wallet(cli: PatientCommands, home: Path) -> None:
     assert cli.fails("recovery", "sheet", *DESK)["number"] == "E070"
     with started("recovery", "restore", home / "again.wallet") as restoring:

@@ -140,6 +140,7 @@ def test_init_does_not_overwrite_an_existing_directory(medlock: Terminal, tmp_pa
     assert before == {path: path.read_bytes() for path in a.rglob("*") if path.is_file()}
 
 
+@pytest.mark.slow
 def test_init_accepts_a_passphrase_file(medlock: Terminal, tmp_path: Path) -> None:
     passphrase = tmp_path / "passphrase"
     passphrase.write_text("correct horse battery\n", "utf-8")
@@ -153,6 +154,7 @@ def test_init_accepts_a_passphrase_file(medlock: Terminal, tmp_path: Path) -> No
     assert not (a / "keys" / "passphrase").exists()
 
 
+@pytest.mark.slow
 def test_run_reports_a_missing_genesis_file(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a", "--api-listen", "127.0.0.1:1")
     outcome = subprocess.run(
@@ -188,6 +190,7 @@ def test_invalid_apps_or_staff_names_fail_validation(
     assert medlock.run("config", "validate", "--dir", a).code == 3
 
 
+@pytest.mark.slow
 def test_invalid_client_keys_fail_validation_and_startup(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a", *listen_options())
     create = ("genesis", "create", a / "card.json", "-o", a / "genesis.json")
@@ -388,6 +391,7 @@ def test_invalid_receipt_or_export_is_an_integrity_failure(
         assert (outcome.code, outcome.error["number"]) == (7, "E050")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("listener", ["api", "p2p"])
 def test_port_in_use_gives_one_error(medlock: Terminal, tmp_path: Path, listener: str) -> None:
     """`testnet up` starts `medlock run` and reports that command's error as its own."""

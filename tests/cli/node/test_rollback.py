@@ -51,6 +51,7 @@ def activate(node: Directory, activation: list[Any] | None) -> None:
         )
 
 
+@pytest.mark.slow
 def test_the_node_does_not_start(node: Directory) -> None:
     activate(node, ACTIVE)
     before = file_hashes(node.path)

@@ -15,6 +15,7 @@ AT_MS = 1_700_000_000_000
 WARNING = re.compile("catching up|this node is cut off")
 
 
+@pytest.mark.slow
 def test_every_alert_is_listed_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     lots = [names.lot(PRODUCT, f"L{number:04}") for number in range(ALERTS_LISTED_MAX + 10)]
     with serve_supply_node(tmp_path) as (command_node, address), settings(tmp_path, address):

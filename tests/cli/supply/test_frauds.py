@@ -3,6 +3,8 @@
 import json
 import time
 
+import pytest
+
 from chain.types import HOUR_MS
 from testnet.goods import events, names
 from tests.cli.supply_commands import EXPIRY, LOT, PRODUCT, SupplyCommands
@@ -39,6 +41,7 @@ def findings(cli: SupplyCommands, pack: str, member: str) -> set[str]:
     return {each["code"] for each in json.loads(verified.out)["findings"]}
 
 
+@pytest.mark.slow
 def test_every_fraud_is_rejected_and_shown_to_all_members(cli: SupplyCommands) -> None:
     made, sent, used, warm = cli.commission(), cli.commission(), cli.delivered(), spoiled(cli)
     expired, recalled = cli.commission(lot="OLD", expiry="2024-06-30"), cli.commission(lot="BAD")

@@ -44,6 +44,7 @@ def ask(cli: SupplyCommands, recall: str, *names: str, member: str = "hospital-a
     return cli.ok("supply", "recall", "patients", recall, "--patients", file, "--as", member)
 
 
+@pytest.mark.slow
 def test_site_finds_its_patients_and_the_counts_to_acknowledge(cli: SupplyCommands) -> None:
     packs = sold(cli, "PA", 6)
     others = sold(cli, "PA", 1, "hospital-b")

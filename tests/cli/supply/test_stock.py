@@ -17,6 +17,7 @@ LOT = names.lot(SALINE, "S1")
 NAME = '=HYPERLINK("x"), saline'
 
 
+@pytest.mark.slow
 def test_a_hospital_counts_its_stock_and_offers_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -244,6 +244,7 @@ def test_reads_other_encodings_and_a_bare_doctype(start: str, codec: str) -> Non
     assert event.raw["own:by"] == "Müller"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("code", "write"), HOSTILE.values(), ids=HOSTILE)
 def test_hostile_xml_is_refused_cheaply(code: str, write: Callable[[], str]) -> None:
     raw = write().encode()

@@ -291,6 +291,7 @@ async def test_addendum_or_replacement_inherits_a_restriction(ward: Ward, trigge
 
 @pytest.mark.guarantee("P63")
 @pytest.mark.long
+@pytest.mark.gate
 async def test_patient_who_denies_the_hospital_is_still_treated(ward: Ward) -> None:
     anna, harness = await with_keys(ward), ward.harness
     await ward.accept(oru(1, pid(), "O1", secret=True, K="1"))

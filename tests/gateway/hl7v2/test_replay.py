@@ -112,6 +112,7 @@ def in_memory(messages: Sequence[bytes]) -> dict[str, bytes]:
     return {name: canonical(found) for name, found in chart.items() if "data" not in found}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", STEPS)
 def test_every_order_of_a_story_gives_the_same_chart(kind: str) -> None:
     steps = [*STEPS[kind], WITHDRAWALS[kind]]

@@ -59,6 +59,7 @@ def register(network: LocalNetwork, application: str, sent: str) -> str:
     return send(network, f"MSH|^~\\&|{application}||||{sent}||ADT^A28|1|P|2.5\r{PID}")
 
 
+@pytest.mark.slow
 @pytest.mark.network
 def test_a_node_without_a_zone_starts_warns_and_rejects_only_such_times() -> None:
     settings = {"hl7v2.senders.laboratory.time_zone": "Europe/Berlin"}

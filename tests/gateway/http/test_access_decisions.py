@@ -148,6 +148,7 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
 
 @pytest.mark.guarantee("P4", "P13", "P19", "C1")
 @pytest.mark.long
+@pytest.mark.gate
 async def test_every_caller_gets_the_ledgers_decision_and_is_logged_first(table: Table) -> None:
     permitted_callers = set()
     for kind, fhir_id, route in await rows(table):
@@ -173,6 +174,7 @@ async def test_every_caller_gets_the_ledgers_decision_and_is_logged_first(table:
 
 @pytest.mark.guarantee("G5")
 @pytest.mark.slow
+@pytest.mark.gate
 async def test_every_export_gets_the_ledgers_decision_and_is_logged_first(table: Table) -> None:
     """Only services can export."""
     found = await table.harness.a.get(f"/Observation?patient={table.liz.hex()}")
@@ -211,6 +213,7 @@ async def test_every_export_gets_the_ledgers_decision_and_is_logged_first(table:
 
 @pytest.mark.guarantee("P4", "P26")
 @pytest.mark.slow
+@pytest.mark.gate
 async def test_ledger_resources_require_a_care_relationship(
     table: Table,
 ) -> None:
@@ -263,6 +266,7 @@ async def test_ledger_resources_require_a_care_relationship(
 
 @pytest.mark.guarantee("P19")
 @pytest.mark.slow
+@pytest.mark.gate
 async def test_without_a_quorum_each_read_is_logged_locally_first(
     table: Table,
 ) -> None:

@@ -75,6 +75,7 @@ async def pages(hospital: Hospital, path: str) -> list[Reply]:
     return found
 
 
+@pytest.mark.slow
 async def test_provenance_of_a_whole_bundle_is_found_beside_the_ledgers(harness: Harness) -> None:
     shared = {"resourceType": "Organization", "identifier": [{"system": "urn:o", "value": "1"}]}
     (clinic,) = await write(harness, shared)

@@ -199,6 +199,7 @@ async def test_thief_cannot_enroll_the_id_on_a_restore_card(harness: Harness) ->
 
 
 @pytest.mark.guarantee("G20", "P40")
+@pytest.mark.slow
 async def test_one_clinician_cannot_use_up_the_hospitals_emergencies(harness: Harness) -> None:
     async def break_glass(clinician: Wallet) -> str:
         made = await harness.a.post("/Patient", patient(random_bytes(8).hex()))

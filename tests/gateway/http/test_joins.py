@@ -71,6 +71,7 @@ async def permit_a(harness: Harness, wallet: Wallet, **provision: Any) -> None:
     await harness.finish(builder)
 
 
+@pytest.mark.slow
 async def test_every_list_covers_a_joined_person_until_the_join_is_undone(harness: Harness) -> None:
     card, wallet = await harness.liz()
     guest = await admitted(harness)

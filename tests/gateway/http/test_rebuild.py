@@ -137,6 +137,7 @@ async def refused(request: Any) -> bool:
     return isinstance(reply, Reply) and (reply.status, reply.reason) == (503, BEHIND)
 
 
+@pytest.mark.slow
 async def test_a_read_gets_the_final_answer_or_none(ward: Ward) -> None:
     rows = []
     for number, (who, template) in enumerate(ANSWERED + REFUSED):

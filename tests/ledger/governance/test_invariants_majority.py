@@ -4,6 +4,7 @@ cannot decide anything (invariant 15 of docs/ledger.md). Suspended members count
 from collections.abc import Iterable, Sequence
 from random import Random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -123,6 +124,7 @@ class Consortium:
 histories = st.integers(0, 2**32).map(lambda seed: Consortium(Random(seed)))
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(histories)
 def test_honest_majority_can_suspend_remove_and_replace_the_others(consortium: Consortium) -> None:
@@ -151,6 +153,7 @@ def test_honest_majority_can_suspend_remove_and_replace_the_others(consortium: C
     passes(build.admission(consortium.name(), str(concerned(replacement.subject))))
 
 
+@pytest.mark.slow
 @settings(max_examples=20, deadline=None)
 @given(histories)
 def test_half_of_the_members_cannot_pass_anything(consortium: Consortium) -> None:

@@ -230,6 +230,7 @@ def test_rejects_a_card_modified_after_signing(harness: Harness) -> None:
     assert {field for field, _ in outcomes} >= fields_of(Card)
 
 
+@pytest.mark.slow
 def test_edge_case_cards_are_usable_or_rejected_with_the_field() -> None:
     """`edge_cases.txt` lists the values that are usable."""
     refused = set()

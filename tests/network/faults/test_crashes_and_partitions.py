@@ -10,7 +10,7 @@ import pytest
 from tests.network.harness import NODES, Testnet, load
 from tests.support.waiting import async_until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.gate]
 PATIENT = Path(__file__).parents[3] / "configs" / "samples" / "patient" / "patient.json"
 
 

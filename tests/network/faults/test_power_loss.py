@@ -34,6 +34,7 @@ def mounted(tmp_path: Path) -> Iterator[Disk]:
 
 
 @pytest.mark.guarantee("G2")
+@pytest.mark.gate
 @pytest.mark.parametrize("cut", range(campaign.rounds(1)))
 async def test_acknowledged_writes_survive_a_power_loss_of_all_nodes(
     mounted: Disk, cut: int

@@ -17,6 +17,7 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
         yield shell
 
 
+@pytest.mark.gate
 def test_the_supply_guide_prints_the_documented_output(shell: Shell) -> None:
     assert len(BLOCKS) > 10
     for block in BLOCKS[1:-1]:

@@ -18,6 +18,7 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
         yield shell
 
 
+@pytest.mark.gate
 def test_the_tutorial_prints_the_documented_output(shell: Shell) -> None:
     assert len(BLOCKS) > 15
     for block in BLOCKS[1:-1]:

@@ -77,6 +77,7 @@ def test_a_record_is_readable_only_by_its_patient(network: Testnet) -> None:
     assert {each["patient"] for each in again["records"]} == {patient}
 
 
+@pytest.mark.slow
 def test_an_exported_chain_verifies_and_any_corruption_is_detected(
     network: Testnet, tmp_path: Path
 ) -> None:
@@ -125,6 +126,7 @@ def test_inspect_does_not_modify_a_stopped_store(tmp_path: Path) -> None:
     assert "CURRENT" in damaged["chain"]["problem"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["interrupt", pytest.param("down", marks=pytest.mark.long)])
 def test_a_foreground_network_stops_with_its_command(tmp_path: Path, ending: str) -> None:
     path = tmp_path / "net"

@@ -168,6 +168,7 @@ def test_remote_prometheus_sees_that_the_database_is_down(node: Directory, tmp_p
 
 
 @pytest.mark.guarantee("H6")
+@pytest.mark.gate
 def test_port_on_the_network_needs_the_token_and_follows_a_new_certificate(
     node: Directory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

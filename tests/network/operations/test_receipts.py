@@ -53,6 +53,7 @@ async def receipt(network: Testnet, tmp_path: Path) -> SavedReceipt:
 
 
 @pytest.mark.guarantee("G7")
+@pytest.mark.gate
 def test_a_receipt_verifies_offline(receipt: SavedReceipt) -> None:
     arguments = ("receipt", "verify", receipt.path, "--genesis", receipt.genesis_path)
     output = run([sys.executable, "-P", "-c", WITHOUT_NETWORK, *map(str, arguments)])
@@ -65,6 +66,7 @@ def test_a_receipt_verifies_offline(receipt: SavedReceipt) -> None:
 
 
 @pytest.mark.guarantee("G7")
+@pytest.mark.slow
 def test_flipping_any_byte_invalidates_a_receipt(receipt: SavedReceipt) -> None:
     raw, genesis = receipt.raw, receipt.genesis
     for offset in range(len(raw)):

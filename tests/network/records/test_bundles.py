@@ -115,6 +115,7 @@ async def test_every_member_can_read_records_without_a_patient(
 
 
 @pytest.mark.guarantee("G3")
+@pytest.mark.gate
 def test_no_node_stores_personal_data_in_plaintext(
     uncompressed: Testnet, put: dict[str, Any], fhir: Path, tmp_path: Path
 ) -> None:

@@ -146,6 +146,7 @@ async def test_a_key_is_granted_after_a_logged_access_and_rotated_after_revocati
     assert fresh.secret not in stored_bytes(network.path / B)
 
 
+@pytest.mark.slow
 async def test_erasure_removes_the_data_from_every_disk_and_all_nodes_attest_it(
     network: Testnet,
 ) -> None:

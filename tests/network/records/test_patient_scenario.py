@@ -352,6 +352,7 @@ async def test_searches_find_every_resource_only_for_authorized_readers(
 
 
 @pytest.mark.guarantee("P35")
+@pytest.mark.slow
 async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
     scenario: Scenario, tmp_path: Path
 ) -> None:

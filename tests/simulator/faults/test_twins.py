@@ -15,6 +15,7 @@ from simulator.faults.twins import (
 from tests.simulator.regressions import switches
 
 
+@pytest.mark.slow
 def test_range_of_scenarios_violates_no_invariant(pytestconfig: pytest.Config) -> None:
     first, _, last = pytestconfig.getoption("--twins").partition("..")
     report = run_twins(int(first), int(last))

@@ -281,6 +281,7 @@ def test_r29_commits_over_a_broken_link_with_lossy_relays(
             simulation.commit(by=third, within_s=40)
 
 
+@pytest.mark.slow
 def test_r34_commits_promptly_after_a_long_idle_isolation(
     perturbation: Perturbation,
 ) -> None:

@@ -134,6 +134,7 @@ def test_r26_survives_a_one_hour_clock_jump_on_one_node(
             simulation.commit(by=others[0], within_s=10)
 
 
+@pytest.mark.slow
 def test_r33_long_backlog_causes_no_view_change(perturbation: Perturbation) -> None:
     """Waiting in a long queue is not censorship, whatever the order of arrival at each node."""
     parameters = replace(PARAMETERS, block_transactions_max=1, censorship_ms=1_000)

@@ -347,6 +347,7 @@ def busy_workers(process: subprocess.Popen[str]) -> list[int]:
     return list(until(workers, "two workers"))
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="finds workers in Linux's /proc")
 def test_killed_worker_fails_the_campaign() -> None:
     """The worker may or may not have had a run at that point."""
@@ -364,6 +365,7 @@ def test_killed_worker_fails_the_campaign() -> None:
     assert messages.startswith("the worker process died (signal 9)")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="finds workers in Linux's /proc")
 def test_interrupt_prints_a_partial_report(tmp_path: Path) -> None:
     file = tmp_path / "report.json"

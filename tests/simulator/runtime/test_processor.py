@@ -2,6 +2,8 @@
 
 from functools import partial
 
+import pytest
+
 from chain.errors import InvalidMessage
 from p2p.limits import Limits
 from p2p.mesh import Channel
@@ -119,6 +121,7 @@ def deciding_s(simulation: Simulation) -> float:
     return simulation.now_s - begun_s
 
 
+@pytest.mark.slow
 def test_member_that_saturates_its_links_barely_delays_the_others() -> None:
     """Its frames queue behind each other, while connections are served round robin."""
     with Simulation(4, conditions=with_byte_costs()) as simulation:

@@ -63,6 +63,7 @@ def harness() -> Iterator[UpgradeHarness]:
             yield made
 
 
+@pytest.mark.slow
 def test_upgrade_seed_passes_and_is_deterministic() -> None:
     one, other = (upgrade(3, FaultProfile(chaos_s=6, transactions=8, crashes=10)) for _ in range(2))
     assert one.passed, one.violation

@@ -70,6 +70,7 @@ async def test_only_a_use_after_its_recall_is_an_attempt(market):
     assert await attempts(market) == []
 
 
+@pytest.mark.slow
 async def test_one_members_flood_hides_no_other_attempt_and_can_be_paged(market):
     await make(market)
     await market.third.capture(events.shipping(THIRD, PACKS[:1], B, AT_MS + 1))

@@ -572,6 +572,7 @@ async def test_concurrent_callers_have_separate_jobs(harness: Harness) -> None:
     assert len(await clients[0].ids("")) == 30
 
 
+@pytest.mark.slow
 async def test_captures_xml_and_refuses_hostile_xml(harness: Harness) -> None:
     client, as_xml = EpcisClient(harness.a), {"Content-Type": "application/xml"}
     for code, write in HOSTILE.values():

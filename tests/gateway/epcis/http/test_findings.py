@@ -185,6 +185,7 @@ async def test_an_event_waits_while_the_view_cannot_confirm_it(
     assert (done["running"], done["success"], done["eventsCaptured"]) == (False, True, 1)
 
 
+@pytest.mark.slow
 async def test_a_parked_event_waits_until_the_view_has_run_it(market: Market) -> None:
     await market.register(PRODUCT)
     amount = {"quantityList": [{"epcClass": names.link(LOT), "quantity": 1}]}

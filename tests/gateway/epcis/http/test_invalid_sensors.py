@@ -77,6 +77,7 @@ async def ship(market: Market, count: int) -> list[str]:
     return packs
 
 
+@pytest.mark.slow
 async def test_a_receipt_is_captured_and_holds_goods_that_may_be_spoiled(market: Market) -> None:
     cases = [*USABLE, *((each, True) for each in UNCLEAR)]
     for pack, (data, is_held) in zip(await ship(market, len(cases)), cases, strict=True):
@@ -137,6 +138,7 @@ def test_a_reading_whose_time_is_in_an_unknown_field_counts_as_manual() -> None:
     assert [it.device is None for it in event.sensor_reports] == [True] * 3 + [False] * 3
 
 
+@pytest.mark.slow
 def test_a_flood_of_invalid_reports_is_not_repaired() -> None:
     with pytest.raises(InvalidDocument, match="expected an object"):
         parse_document(receipt_with(sensed(*["invalid"] * 200_000)))

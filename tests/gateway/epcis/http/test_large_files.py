@@ -26,6 +26,7 @@ async def upload(client: EpcisClient, raw: bytes, *, intake: bool = False) -> An
     return await client.finished(reply.headers["Location"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("intake", [False, True])
 async def test_a_file_that_fails_halfway_is_completed_in_few_transactions(
     market: Market, *, intake: bool
@@ -50,6 +51,7 @@ async def test_a_file_that_fails_halfway_is_completed_in_few_transactions(
     assert len({each.transaction for each in recorded}) <= 1
 
 
+@pytest.mark.slow
 async def test_a_delivery_of_many_lots_is_shipped_filed_and_received(market: Market) -> None:
     await market.register(PRODUCT)
     listed = {"quantityList": AMOUNTS}
@@ -150,6 +152,7 @@ async def test_a_loggers_file_holds_warm_goods(market: Market, loggers: int) -> 
     assert (await market.item(PACK))["holds"]
 
 
+@pytest.mark.slow
 async def test_a_shipping_can_name_thousands_of_orders(market: Market) -> None:
     await market.register(PRODUCT)
     orders = [{"type": "po", "bizTransaction": f"urn:x:{number}"} for number in range(5_000)]

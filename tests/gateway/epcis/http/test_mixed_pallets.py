@@ -6,6 +6,7 @@ from testnet.goods import events, names
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "size", "trips"), [(9, 35, 1), (6, 50, 3)])
 async def test_a_pallet_of_mixed_totes_reaches_the_stock(
     market: Market, count: int, size: int, trips: int

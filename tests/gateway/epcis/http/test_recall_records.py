@@ -205,6 +205,7 @@ async def recalled_lot(market: Market) -> str:
     return await market.recall(LOT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_hidden", [False, True])
 async def test_finds_goods_wherever_a_record_names_them(market: Market, is_hidden: bool) -> None:
     pack = PACK
@@ -723,6 +724,7 @@ async def test_a_former_number_shows_the_latest_dose(market: Market) -> None:
     assert len(times) == 2
 
 
+@pytest.mark.slow
 async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) -> None:
     def dose(barcode: str, lot: str = "", action: str = "", at: int = 1) -> Any:
         return "VXU^V04", at, f"RXA|0|1|20230201||03^^CVX{'|' * 10}{lot}||||||{action}||||{barcode}"
@@ -972,6 +974,7 @@ MERGED_DOSES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_merged", [False, True])
 async def test_only_a_correction_of_its_dose_removes_a_lot(market: Market, is_merged: bool) -> None:
     def segments(dose: str) -> str:
@@ -1448,6 +1451,7 @@ async def dismiss(market: Market, message: str, **request: Any) -> int:
     return (await market.harness.b.ask("POST", path, **{"who": "service"} | request)).status
 
 
+@pytest.mark.slow
 async def test_finds_in_a_rejected_write_whatever_it_finds_in_a_record(market: Market) -> None:
     await market.register(PRODUCT)
     await market.a.captured(commissioning())

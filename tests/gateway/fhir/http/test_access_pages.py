@@ -45,6 +45,7 @@ def ids(events: list[Any]) -> list[str]:
     return sorted(event["id"] for event in events)
 
 
+@pytest.mark.slow
 async def test_pages_list_what_a_whole_scan_finds(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -124,6 +124,7 @@ async def test_rejects_a_patient_with_more_details_than_are_matched(harness: Har
         assert reply.status == 201
 
 
+@pytest.mark.slow
 async def test_history_of_a_type_warns_if_it_lacks_old_versions(harness: Harness) -> None:
     for version in range(1, 103):
         ward = {"resourceType": "Organization", "id": "ward", "name": str(version)}

@@ -237,6 +237,7 @@ def _filled(database: Database, data: list[SearchItem]) -> Stored:
 
 
 @pytest.mark.guarantee("P59")
+@pytest.mark.slow
 def test_hidden_records_do_not_affect_results(database: Database, evaluation: str) -> None:
     @settings(max_examples=30, deadline=None)
     @given(

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 from client.fhir_json import Value
 from gateway.fhir.definitions import (
     Definition,
@@ -43,6 +45,7 @@ def test_bindings_name_existing_elements() -> None:
             assert element in type_definition(name).elements, (name, element)
 
 
+@pytest.mark.slow
 def test_bindings_have_every_code_that_fhir_resources_lists() -> None:
     """fhir.resources lists short code sets with each element. "+" means that there are more."""
     for (name, element), codes in CODES.items():

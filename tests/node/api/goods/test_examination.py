@@ -95,6 +95,7 @@ def advice(chain: ViewedChain, who: str, code: str | Scanned) -> tuple[list[str]
     return [finding.code for finding in examined.findings], next_step(label, examined, who)
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(
     st.lists(st.sampled_from(list(STEPS)), max_size=6),
