@@ -135,7 +135,7 @@ def test_every_guarantee_has_a_test_in_the_gate() -> None:
     [
         ("gate", "", "1 error"),
         ("all", "weed,test,", "1 error"),
-        ("gate", "weed,chromium-headless-shell", "1 skipped"),
+        ("gate", "weed, chromium-headless-shell", "1 skipped"),
     ],
 )
 def test_a_missing_program_fails_the_run_unless_that_is_allowed(

@@ -18,9 +18,9 @@ jobs:
       options: --privileged # The partition tests create network namespaces.
     timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 45 }}
     env:
-      # Hosted runners lack the third-party test data. The image has no micromamba, which installs
-      # the S3 server and Compose.
-      ALLOWED_SKIPS: test data,weed,docker-compose
+      # Hosted runners lack the third-party test data. The image has no Rust, and no micromamba,
+      # which installs the S3 server and Compose.
+      ALLOWED_SKIPS: test data,cargo,seaweedfs,docker-compose
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$PWD"

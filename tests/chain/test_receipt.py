@@ -34,6 +34,7 @@ FLIPS = (1, 2, 3, 4, 8, 16, 32, 64, 128, 255)
 
 @pytest.mark.guarantee("C6", "C7", "C14")
 @pytest.mark.slow
+@pytest.mark.gate
 def test_changing_any_byte_invalidates_a_receipt(harness: Harness) -> None:
     raw = RECEIPT.encode(harness.receipt())
     for place in range(len(raw)):

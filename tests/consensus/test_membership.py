@@ -479,6 +479,7 @@ def test_validator_changes_survive_crashes_partitions_loss_and_wiped_chains(
 
 
 @pytest.mark.slow
+@pytest.mark.gate
 def test_node_that_lost_its_votes_never_equivocates_across_validator_changes() -> None:
     """The cluster records every signed message and fails on a contradiction."""
     ended = 0

@@ -33,7 +33,7 @@ VALID = Claim(KEY.public, KEY.sign_raw(b"message"), b"message")
 @pytest.fixture(scope="module")
 def native() -> BatchVerifier:
     if not LIBRARY.exists():
-        pytest.skip("the native library has not been built; run scripts/native")
+        pytest.skip("the native library has not been built: install cargo, and run scripts/native")
     loaded = load_batch_verifier()
     assert loaded is not None
     return loaded

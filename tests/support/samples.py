@@ -21,16 +21,20 @@ FOLDERS: Final = (FHIR, EPCIS, HL7V2)
 
 
 def missing(folder: Path) -> str:
-    """Returns what to tell the user if `folder` does not exist."""
+    """Returns what to tell the user if `folder` is missing or empty."""
     return (
         f"test data not found: {folder}. Set {PATH_VARIABLE} to the folder that "
         '"Third-party test data" in docs/contributing.md describes.'
     )
 
 
+def is_present(folder: Path) -> bool:
+    return folder.is_dir() and any(folder.iterdir())
+
+
 def require(folder: Path) -> Path:
-    """Returns `folder` if it exists. Otherwise skips the running test."""
-    if not folder.is_dir():
+    """Returns `folder` if it has files. Otherwise skips the running test."""
+    if not is_present(folder):
         pytest.skip(missing(folder))
     return folder
 

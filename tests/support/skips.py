@@ -8,13 +8,13 @@ from typing import Final
 import pytest
 
 VARIABLE: Final = "ALLOWED_SKIPS"
-"""Lists what this machine may lack, in the words of the skips' reasons, as in `test data,weed`."""
+"""Lists what this machine may lack, in the words of the skips' reasons, as in `test data,nginx`."""
 
 
 def is_allowed(reason: str) -> bool:
     """Returns whether the user has allowed a skip with this reason."""
-    names = filter(None, os.environ.get(VARIABLE, "").split(","))
-    return any(re.search(rf"\b{re.escape(name)}\b", reason) for name in names)
+    names = [name.strip() for name in os.environ.get(VARIABLE, "").split(",")]
+    return any(re.search(rf"\b{re.escape(name)}\b", reason) for name in names if name)
 
 
 def refusal(reason: str) -> str:

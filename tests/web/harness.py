@@ -24,9 +24,9 @@ from tests.web.proxy import Proxy
 ROOT = Path(__file__).parents[2]
 SAMPLES = ROOT / "configs" / "samples" / "patient"
 CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium")
-NO_CHROMIUM = "Chromium is missing: apt-get install chromium-headless-shell"
 """The headless shell is preferred, because the full browser takes a second to create each
 context."""
+NO_CHROMIUM = "Chromium is missing: apt-get install chromium-headless-shell"
 REPORT_VIOLATIONS = """addEventListener("securitypolicyviolation", (event) =>
     reportError(new Error(`${event.violatedDirective} refused ${event.blockedURI}`)))"""
 

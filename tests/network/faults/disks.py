@@ -93,6 +93,8 @@ def cannot_mount(path: Path) -> str | None:
     """Returns the reason why this machine cannot mount an image, or None if it can."""
     if os.geteuid() != 0:
         return "mounting needs root"
+    if shutil.which("mkfs.ext4") is None:
+        return "mkfs.ext4 is missing: apt-get install e2fsprogs"
     try:
         with disk(path):
             pass
