@@ -55,6 +55,11 @@ IssueType = Literal[
 
 Severity = Literal["error", "information", "warning"]
 
+CAUSES_URI: Final = "urn:medlock:incomplete"
+"""The code system of the second coding in the `details` of the warning `search.incomplete`."""
+Cause = Literal["unchecked", "unavailable", "linked-id", "other-authors", "ended-plans"]
+"""Why a result may be incomplete. docs/fhir-incomplete.md explains each code."""
+
 _CONFLICTS: Final = frozenset(
     {
         "careplan.version_out_of_order",
@@ -114,13 +119,16 @@ class Issue:
     """The members that the issue is about, each as an extension's name and the member's ID."""
     inbox_entries: tuple[bytes, ...] = ()
     """The IDs of the inbox's entries that the issue is about."""
+    cause: Cause | None = None
 
     def document(self) -> dict[str, Value]:
-        coding: dict[str, Value] = {"system": CODES_URI, "code": self.reason}
+        codings: list[Value] = [{"system": CODES_URI, "code": self.reason}]
+        if self.cause is not None:
+            codings.append({"system": CAUSES_URI, "code": self.cause})
         issue: dict[str, Value] = {
             "severity": self.severity,
             "code": self.code,
-            "details": {"coding": [coding], "text": self.text},
+            "details": {"coding": codings, "text": self.text},
         }
         if self.members:
             issue["extension"] = [
@@ -164,6 +172,11 @@ class FhirProblem(MedlockError):  # noqa: N818 - names the condition
             for issue in self.issues
         )
         return FhirProblem(self.status, *issues, headers=self.headers)
+
+
+def incomplete(cause: Cause, text: str, fix: str, place: str = "http.request") -> Issue:
+    """Returns the warning that a result may lack something. `place` is its error location."""
+    return Issue("incomplete", "search.incomplete", text, (place,), fix, "warning", cause=cause)
 
 
 def problem(

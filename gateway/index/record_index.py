@@ -43,7 +43,9 @@ from gateway.index import visibility
 from gateway.index.coverage import Coverage
 from gateway.index.former_goods import NO_GOODS, Former, FormerGoods, only_goods
 from gateway.index.inventory import Inventory
+from gateway.index.permitters import Permitters
 from gateway.index.record_index_view import DETAILS_COPY, View
+from gateway.index.replacements import Replacements
 from gateway.index.search.index import Index, IndexedRecord, PastVersion
 from gateway.index.search.search import SEARCH_S_MAX
 from gateway.index.search.tables import CURSOR
@@ -62,7 +64,7 @@ from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import category_scope, is_record_erased, scope_of
 from ledger.schema.person import MOVED
 from ledger.schema.record import RECORD, RecordEntry
-from ledger.state import DecodedState
+from ledger.state import DecodedState, decoded
 from node.backend import Busy
 
 BATCH_RECORDS_MAX: Final = 128
@@ -144,6 +146,8 @@ class RecordIndex:
             self._index.relink,
         )
         self.inventory = Inventory(self._chain, self.known)
+        self.permitters = Permitters(chain)
+        self.replacements = Replacements()
         self.on_own_hidden: Callable[[], None] = lambda: None
         """Called in any thread when a current record of this organization leaves the index."""
         self._being_written: set[bytes] = set()
@@ -331,11 +335,12 @@ class RecordIndex:
         withdrawn = set(outdated)
         # Read the state inside the transaction, so that any erasure not seen here runs afterward.
         with self._database.writing() as rows, self._chain.snapshot() as state:
-            current = [
-                (item, listing)
-                for item, listing in extracted
-                if _is_current(state, item, withdrawn)
-            ]
+            current = []
+            for item, listing in extracted:
+                if _is_current(state, item, withdrawn):
+                    current.append((item, listing))
+                else:
+                    self.replacements.note([item.record])
             listings = [listing for _, listing in current]
             groups = self.visibility.groups(rows, {listing.group for listing in listings})
             self._index.add(rows, listings, groups)
@@ -365,22 +370,25 @@ class RecordIndex:
 
     def _withdraw_replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
         """Hides the outdated versions of `records` from searches, in the database transaction
-        `rows`. Skips this organization's updates, which are about to be reindexed. If they vanished
-        until then, a conditional write would store them a second time. One that changes the
-        category must vanish for the old one's readers, so requests wait for it instead."""
-        replaced, indexed = [], self._index.known(rows, records)
+        `rows`. Skips the updates of this organization and of shared records, which are about to be
+        reindexed. If they vanished until then, a search would miss them, and a conditional write
+        would store them a second time. An own record that changes the category must vanish for the
+        old one's readers, so requests wait for it instead."""
+        replaced, indexed, state = [], self._index.known(rows, records), decoded(self._chain.state)
         for record in records:
-            entry, known = queries.record(self._chain.state, record), indexed.get(record)
-            if entry and entry.content and known and entry.organization == self._chain.member:
+            entry, known = queries.record(state, record), indexed.get(record)
+            if entry and entry.content and known and self.is_ours(state, record, entry):
                 if entry.content.category == known.category:
                     continue
-                self.on_own_hidden()
+                if entry.organization == self._chain.member:
+                    self.on_own_hidden()
             replaced.append(record)
         self._withdraw_outdated(rows, replaced)
 
     def _withdraw_outdated(self, rows: Rows, records: Sequence[bytes]) -> None:
         """Hides the replaced versions of `records` from searches, in the database transaction
         `rows`, even if the gateway cannot read the new versions."""
+        self.replacements.note(records)
         indexed = self._index.known(rows, records)
         with self._chain.snapshot() as state:
             for record in records:

@@ -1,21 +1,23 @@
 """A view of the record index, restricted to what one requester may see."""
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from copy import copy
 from functools import cached_property
 from typing import Final
 
+from gateway.core.errors import Denied, Erased, TooLarge, Unknown
 from gateway.database import Rows
 from gateway.fhir.identity import to_owner
 from gateway.fhir.search.index import History, Position, SearchResult
 from gateway.fhir.search.query import Query
 from gateway.index.coverage import Coverage, Stage
 from gateway.index.reach import reach
-from gateway.index.search.index import Index
+from gateway.index.search.index import Index, IndexedRecord
 from gateway.index.search.search import Compartment, Search
 from gateway.index.search.statements import ReaderFilter, exists, one_of
 from gateway.index.visibility import RowFilter, group_numbers
-from gateway.records.permissions import Permissions
+from gateway.records.permissions import Permissions, ReadPlan
 from gateway.records.permitted_periods import GroupKey
 from ledger import queries
 from ledger.access.decision import EMERGENCY_PURPOSE, author_of
@@ -118,16 +120,36 @@ class View:
         return self._search().compartment(wanted, count, position)
 
     def visible_type(self, record: bytes) -> str | None:
-        """Returns a record's type, or None unless its current version is indexed and visible."""
+        """Returns a record's type, or None unless a search can find it. Like a search, this accepts
+        the version that the index keeps until it has the next one."""
         self._coverage.require([owner_of(record)])
         entry = queries.record(self.state, record)
         known = self._index.known(self._rows, [record]).get(record)
-        if entry is None or known is None or not known.searchable or known.version != entry.version:
+        if entry is None or entry.content is None or known is None or not known.searchable:
             return None
         group = GroupKey(owner_of(record), known.category, author_of(record, entry))
-        if self._only is not None and group not in self._only and not self._is_public(group):
+        if entry.content.category != known.category or not self._is_listed(group):
             return None
         return known.type if self.permissions.sees(*group, record) else None
+
+    def lacks_any(self, records: Sequence[bytes]) -> bool:
+        """Returns whether the requester may read one of `records` of which this view has no
+        version. One that is indexed, but is not a FHIR resource, does not count."""
+        indexed = self._index.known(self._rows, records)
+        for record in records:
+            with suppress(Denied, Erased, Unknown, TooLarge):  # The request was told of these.
+                for plan in self.permissions.plans_of(owner_of(record), [record]):
+                    if not self._has(plan, indexed.get(record)):
+                        return True
+        return False
+
+    def _has(self, plan: ReadPlan, known: IndexedRecord | None) -> bool:
+        if known is None or (known.version != plan.entry.version and not known.searchable):
+            return False
+        return self._is_listed(GroupKey(owner_of(plan.record), known.category, plan.author))
+
+    def _is_listed(self, group: GroupKey) -> bool:
+        return self._only is None or group in self._only or self._is_public(group)
 
     def _require(self, query: Query) -> None:
         """Checks that the index has every record that could decide the matches of `query`."""

@@ -1,7 +1,6 @@
-"""Tracks what one caller may search during a request, and what its results have left out."""
+"""Tracks what one caller may search during a request."""
 
 import hmac
-from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -10,7 +9,7 @@ from typing import Final, Self, TypeVar
 
 from client.crypto.sealing import Random, seeded
 from client.fhir_json import canonical
-from gateway.core.errors import Locked, ReadError, TooLarge, Unavailable, Unreadable
+from gateway.core.errors import ReadError
 from gateway.fhir.bundles import Entry
 from gateway.fhir.outcome import Issue
 from gateway.index.record_index_view import View
@@ -18,131 +17,23 @@ from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
 from gateway.records.reading import Opened
 from gateway.repository.caller import Caller
-from gateway.repository.errors import to_problem
+from gateway.repository.errors import unsettled
+from gateway.repository.omitted import OmittedRecords
 from gateway.repository.store import ResourceStore
+from gateway.repository.watch import Watch
 from ledger.access.decision import EMERGENCY_PURPOSE
 from ledger.identity.links import person_of
 from ledger.schema.fields import RESEARCH
 from ledger.state import StateReader
 
 T = TypeVar("T")
+ATTEMPTS_MAX: Final = 3
+"""The maximum number of times that a request is tried when consents or records change while it
+runs."""
 UNSTORED_MAX: Final = 20
 """How many of the inbox's entries a warning names."""
 Versions = Sequence[tuple[bytes, int | None]]
 """Pairs of a record ID and a version number, or None for the latest version."""
-OTHER_AUTHORS: Final = Issue(
-    "incomplete",
-    "search.incomplete",
-    "this list may lack permitted records that other authors wrote",
-    ("http.request",),
-    "search by each patient's id, or read their $everything without _since",
-    "warning",
-)
-
-
-class OmittedRecords:
-    """Collects the reasons why a search result may be incomplete, to report them as warnings.
-
-    It lists the records that could not be read, for example because they are corrupt or their
-    author's node is down. It also has these flags:
-
-    - `undecided`: some consents have not been evaluated yet.
-    - `unconfirmed`: the node may have missed the revocation of a consent.
-    - `unopened`: the patient may have records that this gateway has not indexed.
-    - `unfetched`: a poll or a list across patients may lack permitted records of other authors.
-    - `withheld`: the caller may not read the records under one of a person's linked pseudonyms.
-    - `lacks_emergency`: no open emergency covers such a pseudonym.
-    - `changed`: earlier pages of the result are out of date.
-
-    `unstored` has some of the inbox's entries about the patients.
-    """
-
-    def __init__(self) -> None:
-        self.undecided = False
-        self.unconfirmed = False
-        self.unopened = False
-        self.unfetched = False
-        self.withheld = False
-        self.lacks_emergency = False
-        self.changed = False
-        self.unstored: list[bytes] = []
-        self._errors: dict[bytes, ReadError] = {}
-
-    def __contains__(self, record: bytes) -> bool:
-        return record in self._errors
-
-    def keep_opened(
-        self, outcomes: Iterable[tuple[bytes, Opened | ReadError]]
-    ) -> dict[bytes, Opened]:
-        """Returns the decrypted records among `outcomes`, which are (record ID, read result) pairs.
-        Remembers the unavailable, corrupt or oversized ones, to warn about them."""
-        opened = {}
-        for record, outcome in outcomes:
-            self._errors.pop(record, None)
-            if isinstance(outcome, Opened):
-                opened[record] = outcome
-            elif isinstance(outcome, Unavailable | Unreadable | TooLarge):
-                self._errors[record] = outcome
-        return opened
-
-    def raise_if_unavailable(self) -> None:
-        """Raises `Unavailable` if an omitted record is only temporarily unavailable."""
-        for error in self._errors.values():
-            if isinstance(error, Unavailable):
-                raise error
-
-    def raise_if_unopened(self, records: Iterable[bytes]) -> None:
-        """Raises the error of any omitted one of `records`, unless it is too large to search."""
-        for record in records:
-            error = self._errors.get(record)
-            if error is not None and not isinstance(error, TooLarge):
-                raise error
-
-    def check_empty_list(self) -> None:
-        """Like `raise_if_unavailable`, for a list without results. A key that was not granted only
-        causes a warning, so that another member's outage does not take this one's lists away."""
-        for error in self._errors.values():
-            if isinstance(error, Unavailable) and not isinstance(error, Locked):
-                raise error
-
-    def warnings(self) -> Iterator[Issue]:
-        """Yields one warning for each reason why records were omitted."""
-        if self.undecided:
-            text = (
-                "some patients' records were not searched because their consents are not "
-                "evaluated yet"
-            )
-            fix = "search again; if this persists, read by id and contact the operator"
-            yield _incomplete(text, fix, "http.request")
-        if self.unconfirmed:
-            text = "records that need a consent were not searched because no quorum answered"
-            fix = "search again later; if this persists, contact the operator"
-            yield _incomplete(text, fix, "http.request")
-        if self.unopened:
-            text = "no known patient has these details, or some records were not searched"
-            fix = "find the Patient first, then search by their id"
-            yield _incomplete(text, fix, "http.query")
-        if self.unfetched:
-            yield OTHER_AUTHORS
-        if self.withheld:
-            text = "this person has records under a linked id that the reader may not see"
-            fix = "ask the patient for access"
-            if self.lacks_emergency:
-                fix += ", or open an emergency for the id on their card"
-            yield _incomplete(text, fix, "http.query")
-        if self.changed:
-            text = "the results changed while they were read, so these pages may lack a resource"
-            fix = "start again from the first page"
-            yield _incomplete(text, fix, "http._page")
-        if self.unstored:
-            text = f"at least {len(self.unstored)} write(s) about this patient were not stored"
-            fix = "have a clinician open them in the web app's inbox, or with medlock inbox show"
-            entries = tuple(self.unstored)
-            yield replace(_incomplete(text, fix, "http.query"), inbox_entries=entries)
-        causes = Counter(to_problem(error).issues[0] for error in self._errors.values())
-        for cause, count in causes.items():
-            text = f"at least {count} record(s) omitted: {cause.text}"
-            yield replace(_incomplete(text, cause.fix, "http.request"), members=cause.members)
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,9 +49,14 @@ class Context:
     """During a write that depends on a lookup, the fencing token from before that lookup."""
     logged_groups: frozenset[GroupKey] | None = None
     omitted: OmittedRecords = field(default_factory=OmittedRecords)
+    watch: Watch = field(default_factory=Watch)
     is_urgent: bool = False
     """True if this request's searches decide a conditional write. They get their own queue, so that
     they do not wait behind the caller's ordinary searches."""
+
+    def __post_init__(self) -> None:
+        if self.watch.since is None:
+            self.watch.since = self.store.record_index.replacements.count
 
     @property
     def requester(self) -> Requester:
@@ -187,7 +83,27 @@ class Context:
     def fresh(self) -> Self:
         """Returns a copy of this context that has not yet noted any unreadable records (`omitted`),
         so that one batch entry's warnings do not appear in another's."""
-        return replace(self, omitted=OmittedRecords())
+        return replace(self, omitted=OmittedRecords(), watch=Watch())
+
+    async def settled[A](self, attempt: Callable[[], Awaitable[A | None]]) -> A:
+        """Returns the answer of `attempt`, which fetches, searches and reads records.
+
+        It starts over if `attempt` returns None, because a consent or a match changed under it, and
+        in the end raises `Unavailable`. It also starts over if an update overtook the attempt, and
+        in the end returns the answer with a warning.
+        """
+        changes = updates = 0
+        while changes < ATTEMPTS_MAX:
+            self.omitted.overtaken = False
+            self.watch.since = self.store.record_index.replacements.count
+            answer = await attempt()
+            if answer is None:
+                changes += 1
+                continue
+            updates += 1
+            if not self.omitted.overtaken or updates == ATTEMPTS_MAX:
+                return answer
+        raise unsettled()
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         return await self.store.chain.in_thread(work)
@@ -228,6 +144,7 @@ class Context:
                 found += ids
             else:  # Even a warning would tell an app something about another person.
                 found.append(patient)
+        self.watch.add(found)
         return tuple(dict.fromkeys(found))
 
     async def logged(self, patients: Collection[bytes]) -> Self:
@@ -268,6 +185,7 @@ class Context:
         """Returns the IDs of the records of `owner` that the caller may read and whose current
         version is not indexed. Raises `Unknown` if `owner` does not exist, `Erased` if they were
         erased, and `Denied` if the caller may read none of their records. Blocking."""
+        self.watch.add([owner])
         with self.store.reader.permissions_for(self.requester) as permissions:
             return self.store.record_index.inventory.missing(permissions, owner)
 
@@ -275,8 +193,8 @@ class Context:
     def view(self, *, logged_only: bool = True) -> Iterator[View]:
         """Opens the part of the record index that the caller may search. With `logged_only`, it is
         limited to `searchable`, the records for which this request has logged an access, unless
-        that is None (only for a service). If the index does not reflect all consents yet, the
-        response will include a warning. Blocking."""
+        that is None (only for a service). The response will include a warning if the index does not
+        reflect all consents yet, or if an update has overtaken the request. Blocking."""
         only = self.searchable if logged_only else None
         with self.store.record_index.view(self.requester, only) as view:
             self.omitted.undecided |= view.row_filter.incomplete
@@ -284,6 +202,9 @@ class Context:
             needs_consent = self.requester.purpose == RESEARCH or self.requester.is_app
             own = b"" if needs_consent else self.store.chain.owner
             yield view.written_by(own, with_public=True) if self.omitted.unconfirmed else view
+            # This comes last, because a search can add the patients whom it finds to the watch.
+            replacements = self.store.record_index.replacements
+            self.omitted.overtaken |= self.watch.is_overtaken(view, replacements)
 
     def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
         """Returns the random number generator for the ids of what the bundle `entry` creates for
@@ -317,7 +238,3 @@ class Context:
             fix = "ask the patient, a relative or the patient's hospital"
             yield Issue("incomplete", "search.emergency", text, ("http.request",), fix, "warning")
         yield from self.omitted.warnings()
-
-
-def _incomplete(text: str, fix: str, place: str) -> Issue:
-    return Issue("incomplete", "search.incomplete", text, (place,), fix, "warning")

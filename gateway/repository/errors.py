@@ -12,6 +12,7 @@ from gateway.core.errors import (
     Denied,
     Locked,
     ReadError,
+    Unavailable,
     Unknown,
 )
 from gateway.database import TooCostly
@@ -72,6 +73,13 @@ def ledger_only(expression: str) -> FhirProblem:
 def unknown(expression: str = "http.id") -> FhirProblem:
     """Returns the 404 error for an unknown resource id, at the error location `expression`."""
     return problem(404, "resource.unknown", Unknown.cause, expression)
+
+
+def unsettled() -> Unavailable:
+    """Returns the error (503) for a request that has had to start over too often."""
+    return Unavailable(
+        "access.unsettled", "the patient's consents or records changed during the read"
+    )
 
 
 def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:

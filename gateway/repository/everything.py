@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final
 
 from client.fhir_json import Number, Value
-from gateway.core.errors import Denied, Erased, TooLarge, Unavailable, Unknown
+from gateway.core.errors import Denied, Erased, TooLarge, Unknown
 from gateway.fhir.identity import to_owner
 from gateway.fhir.names import Resource
 from gateway.fhir.search.criteria import Criterion
@@ -28,7 +28,6 @@ from gateway.repository.limits import EVERYTHING_RECORDS_MAX
 from gateway.repository.resolving import resolved_id
 from gateway.repository.resources import to_response_resource
 from gateway.repository.search_results import (
-    ATTEMPTS_MAX,
     Scope,
     check_not_separated,
     index_opened,
@@ -92,7 +91,7 @@ async def everything(context: Context, fhir_id: str, inputs: Inputs) -> Resource
         inputs.count(EVERYTHING_RECORDS_MAX) or EVERYTHING_RECORDS_MAX,
         ",".join(prefix + values[name] for name, prefix in ends if inputs.date(name)),
     )
-    page = await _page(context, parameters, inputs.position())
+    page = await context.settled(partial(_page, context, parameters, inputs.position()))
     if parameters.since_ms is not None:
         await context.in_thread(partial(note_opened_older, context, owner, parameters.since_ms))
     return await context.in_thread(lambda: _bundle(context, page, inputs.links(page.following)))
@@ -109,24 +108,25 @@ async def patient_of(context: Context, name: str) -> bytes:
     return owner
 
 
-async def _page(context: Context, parameters: _Parameters, position: Position | None) -> _Page:
-    for _ in range(ATTEMPTS_MAX):
-        if position is None:
-            opened = await open_patient(context, parameters.owner, parameters.count)
-        else:  # The index may have been rebuilt, or a consent given, since the first page.
-            opened, _ = await opened_for(context, Scope((parameters.owner,), ()))
-        logged = await context.logged([parameters.owner])
-        found, is_whole = await context.in_search_thread(
-            partial(_records, logged, parameters, position)
-        )
-        read = await read_page(context, found.matches, opened, is_continued=True)
-        if read is not None:
-            context.omitted.changed = found.changed
-            page = tuple(record for record in found.matches if record in read)
-            if not page:
-                context.omitted.check_empty_list()
-            return _Page(page, read, found.at_least, found.next, is_whole)
-    raise Unavailable("access.unsettled", "the patient's consents changed during the read")
+async def _page(
+    context: Context, parameters: _Parameters, position: Position | None
+) -> _Page | None:
+    if position is None:
+        opened = await open_patient(context, parameters.owner, parameters.count)
+    else:  # The index may have been rebuilt, or a consent given, since the first page.
+        opened, _ = await opened_for(context, Scope((parameters.owner,), ()))
+    logged = await context.logged([parameters.owner])
+    found, is_whole = await context.in_search_thread(
+        partial(_records, logged, parameters, position)
+    )
+    read = await read_page(context, found.matches, opened, is_continued=True)
+    if read is None:
+        return None
+    context.omitted.changed = found.changed
+    page = tuple(record for record in found.matches if record in read)
+    if not page:
+        context.omitted.check_empty_list()
+    return _Page(page, read, found.at_least, found.next, is_whole)
 
 
 async def open_patient(context: Context, patient: bytes, count: int) -> dict[bytes, Opened]:

@@ -18,7 +18,7 @@ from typing import Final
 from msgspec.structs import replace as replace_fields
 
 from client.fhir_json import Value
-from gateway.core.errors import Denied, Erased, ReadError, Unavailable
+from gateway.core.errors import Denied, Erased, ReadError
 from gateway.fhir.audit import audit_event
 from gateway.fhir.consents import consent_resource, request_resource, to_draft
 from gateway.fhir.identity import (
@@ -56,7 +56,6 @@ from gateway.repository.errors import ledger_only, unknown
 from gateway.repository.limits import LEDGER_SCAN_MAX
 from gateway.repository.resources import FoundVersion, Parties, resource_of, to_response_resource
 from gateway.repository.search_results import (
-    ATTEMPTS_MAX,
     Page,
     Scope,
     index_opened,
@@ -66,7 +65,7 @@ from gateway.repository.search_results import (
     scope_of,
     with_linked,
 )
-from gateway.repository.unfetched import note_unfetched
+from gateway.repository.unfetched import note_opened_older, note_unfetched, updated_since_ms
 from ledger import queries
 from ledger.access import patient_queries, task_queries
 from ledger.access.accesses import check_may_ask
@@ -350,19 +349,22 @@ async def find(context: Context, query: Query, position: Position | None) -> Led
     _check_simple(query)
     _check_audit(context, query)
     query, tip_ms = await with_linked(context, query), context.store.chain.tip().timestamp_ms
+    return await context.settled(partial(_find, context, query, position, tip_ms))
+
+
+async def _find(
+    context: Context, query: Query, position: Position | None, tip_ms: int
+) -> LedgerFound | None:
     is_provenance = query.type == "Provenance"
     search = await _prepare(context, query, position, tip_ms)
-    for _ in range(ATTEMPTS_MAX):
-        opened, denials = await opened_for(context, scope_of(query))
-        stored = await _stored(context, query)
-        found, built = await context.in_search_thread(partial(search, stored))
-        if context.omitted.unconfirmed and not (built or stored or is_provenance):
-            raise context.store.chain.unanswered("confirm the consents")
-        records = [match[:-1] for match in found.matches if match not in built]
-        if (page := await read_page(context, records, opened)) is not None:
-            break
-    else:
-        raise Unavailable("access.unsettled", "the patient's consents changed during the read")
+    opened, denials = await opened_for(context, scope_of(query))
+    stored = await _stored(context, query)
+    found, built = await context.in_search_thread(partial(search, stored))
+    if context.omitted.unconfirmed and not (built or stored or is_provenance):
+        raise context.store.chain.unanswered("confirm the consents")
+    records = [match[:-1] for match in found.matches if match not in built]
+    if (page := await read_page(context, records, opened)) is None:
+        return None
     resources = []
     for key in found.matches:
         if key in built and is_provenance:
@@ -431,8 +433,13 @@ async def _stored(context: Context, query: Query) -> list[SearchItem]:
     """
 
     def has_any() -> bool:
-        if patient_searches.spans_patients(context, decoded(context.store.chain.state), query):
+        state = decoded(context.store.chain.state)
+        if patient_searches.spans_patients(context, state, query):
+            note_unfetched(context, updated_since_ms(query))
+        elif patient_searches.depends_on_fetched(state, query):
             note_unfetched(context)
+        for patient in scope_of(query).owners:
+            note_opened_older(context, patient, updated_since_ms(query))
         named = (
             criterion
             for criterion in query.criteria
@@ -448,13 +455,14 @@ async def _stored(context: Context, query: Query) -> list[SearchItem]:
         with logged.view() as view:
             records = view.find(_unpaged(query)).matches
             versions = {record: RECORD.get(view.state, record) for record in records}
-        _check_bounded(records)
+            _check_bounded(records)
+            entries = context.store.record_index.entries(records, query.type)
         owners = _NO_OWNER, _NO_OWNER
         return [
             SearchItem(
                 key + b"\0", stored.version, *owners, stored.timestamp_ms, entry, record_id(key)
             )
-            for key, entry in context.store.record_index.entries(records, query.type).items()
+            for key, entry in entries.items()
             if (stored := versions[key]) is not None
         ]
 

@@ -67,12 +67,13 @@ async def named(context: Context, searches: Sequence[Query]) -> set[bytes]:
     Raises `FhirProblem` (403) if a human user names too many patients, or names none in a search of
     a clinical resource type.
     """
+    return await context.in_search_thread(partial(named_in_index, context, searches))
 
-    def fetch() -> set[bytes]:
-        with context.view(logged_only=False) as view:
-            return {patient for search in searches for patient in _patients(context, view, search)}
 
-    return await context.in_search_thread(fetch)
+def named_in_index(context: Context, searches: Sequence[Query]) -> set[bytes]:
+    """Does the blocking work of `named`."""
+    with context.view(logged_only=False) as view:
+        return {patient for search in searches for patient in _patients(context, view, search)}
 
 
 def is_indirect(query: Query) -> bool:

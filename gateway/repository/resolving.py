@@ -5,7 +5,7 @@ from gateway.fhir.names import Resource
 from gateway.records.reading import Opened
 from gateway.repository.client_ids import is_client_id, readable_id
 from gateway.repository.context import Context
-from gateway.repository.errors import unknown
+from gateway.repository.errors import unknown, unsettled
 from gateway.repository.resources import to_response_resource
 from gateway.repository.search_results import open_missing
 
@@ -41,19 +41,23 @@ async def patient_record(context: Context, owner: bytes, *, own: bool = False) -
     `ReadError` if the patient is unknown or erased, or the caller may read none of their
     records."""
     context = context.fresh()
-    await open_missing(context, owner)
-    record_index = context.store.record_index
+    author = context.store.chain.owner if own else None
 
     def fetch() -> tuple[bytes, ...]:
-        with record_index.view(context.requester) as view:
-            author = context.store.chain.owner if own else None
+        with context.view(logged_only=False) as view:
             return view.written_by(author).everything(owner, None, ("Patient",))
 
-    records = await context.in_search_thread(fetch)
-    if not records:
-        context.omitted.raise_if_unavailable()
-        raise unknown()
-    return records[0]
+    async def attempt() -> tuple[bytes, ...]:
+        await open_missing(context, owner)
+        return await context.in_search_thread(fetch)
+
+    records = await context.settled(attempt)
+    if records:
+        return records[0]
+    context.omitted.raise_if_unavailable()
+    if context.omitted.overtaken:
+        raise unsettled()
+    raise unknown()
 
 
 def opened_resource(context: Context, resource_type: str, opened: Opened) -> Resource:

@@ -9,9 +9,8 @@ request starts over, so a page never reveals records that are no longer visible.
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final
 
-from gateway.core.errors import Denied, Erased, Retracted, TooLarge, Unavailable, Unknown
+from gateway.core.errors import Denied, Erased, Retracted, TooLarge, Unknown
 from gateway.fhir.identity import record_id, to_pseudonym, to_record
 from gateway.fhir.outcome import problem
 from gateway.fhir.planning import Lookup
@@ -33,17 +32,14 @@ from gateway.records.reading import Opened
 from gateway.repository import patient_searches
 from gateway.repository.client_ids import parse_search
 from gateway.repository.context import Context
-from gateway.repository.unfetched import note_unfetched
+from gateway.repository.plan_status import note_ended_plans
+from gateway.repository.unfetched import note_opened_older, note_unfetched, updated_since_ms
 from ledger.access.decision import Decision
 from ledger.identity.persons import survivor
 from ledger.ids import owner_of
 from ledger.schema.care import ERASED_RECORD
 from ledger.schema.person import LINKS_MAX
 from ledger.state import decoded
-
-ATTEMPTS_MAX: Final = 3
-"""The maximum number of times that a request is tried when consents or records change while it
-runs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,26 +206,29 @@ async def find(context: Context, query: Query, position: Position | None) -> Pag
     scope = scope_of(query)
     if not (scope.owners or scope.records):  # Without an id, missing records stay missing.
         await context.store.index_status.wait_until_resumed(by_patient=True)
-    for _ in range(ATTEMPTS_MAX):
-        opened, denials = await opened_for(context, scope)
-        named = await patient_searches.named(context, [query])
-        if patient_searches.follows_references(query) and (others := named - set(scope.owners)):
-            more, denied = await opened_for(context, Scope(tuple(sorted(others)), ()))
-            opened, denials = opened | more, denials + denied
-        logged = await context.logged(named)
-        if patient_searches.is_unlogged(logged, query):
-            await context.confirm_consents()
-        found = await context.in_search_thread(partial(_found, logged, query, position, named))
-        page = await read_page(context, (*found.matches, *found.included), opened)
-        if page is not None:
-            matches, included = (
-                tuple(record for record in records if record in page)
-                for records in (found.matches, found.included)
-            )
-            if not matches and (found.matches or not found.total):
-                context.omitted.check_empty_list()
-            return Page(replace(found, matches=matches, included=included), page, denials)
-    raise Unavailable("access.unsettled", "the patient's consents changed during the read")
+    return await context.settled(partial(_find, context, query, position, scope))
+
+
+async def _find(
+    context: Context, query: Query, position: Position | None, scope: Scope
+) -> Page | None:
+    opened, denials = await opened_for(context, scope)
+    named = await context.in_search_thread(partial(_named, context, query))
+    if patient_searches.follows_references(query) and (others := named - set(scope.owners)):
+        more, denied = await opened_for(context, Scope(tuple(sorted(others)), ()))
+        opened, denials = opened | more, denials + denied
+    logged = await context.logged(named)
+    if patient_searches.is_unlogged(logged, query):
+        await context.confirm_consents()
+    found = await context.in_search_thread(partial(_found, logged, query, position, named))
+    page = await read_page(context, (*found.matches, *found.included), opened)
+    if page is None:
+        return None
+    matches = tuple(record for record in found.matches if record in page)
+    included = tuple(record for record in found.included if record in page)
+    if not matches and (found.matches or not found.total):
+        context.omitted.check_empty_list()
+    return Page(replace(found, matches=matches, included=included), page, denials)
 
 
 async def opened_for(
@@ -237,6 +236,7 @@ async def opened_for(
 ) -> tuple[dict[bytes, Opened], tuple[Decision, ...]]:
     """Decrypts and indexes the records that a search names (`scope`), unless they are indexed.
     Returns (the decrypted records by id, the access decision for each patient that was denied)."""
+    context.watch.add(scope.records)
     missing: list[bytes] = []
     denials: list[Decision] = []
     for owner in await context.pseudonyms(scope.owners):
@@ -258,20 +258,42 @@ async def opened_for(
     return opened, tuple(denials)
 
 
+def _named(context: Context, query: Query) -> set[bytes]:
+    """Returns the patients whom `query` names, after warning if the index may not know them all."""
+    # Check first, or a record that another request fetches meanwhile would be missed silently.
+    state = decoded(context.store.chain.state)
+    if patient_searches.depends_on_fetched(state, query) and not patient_searches.is_lookup(query):
+        note_unfetched(context)
+    return patient_searches.named_in_index(context, [query])
+
+
 def _found(
     context: Context, query: Query, position: Position | None, named: set[bytes]
 ) -> SearchResult:
-    # Check first, or a record that another request fetches meanwhile would be missed silently.
-    if not named and patient_searches.spans_patients(
-        context, decoded(context.store.chain.state), query
-    ):
+    state, since_ms = decoded(context.store.chain.state), updated_since_ms(query)
+    spans_patients = not named and patient_searches.spans_patients(context, state, query)
+    if spans_patients:
+        # A record that is too old to match may still be included, or decide a chained search.
+        note_unfetched(context, 0 if patient_searches.follows_references(query) else since_ms)
+    for patient in named:
+        note_opened_older(context, patient, since_ms)
+    found = _searched(context, query, position, named)
+    if found.matches or found.total or spans_patients:
+        return found
+    # A patient number stands for one person, so only a lookup that finds nobody is in doubt.
+    if patient_searches.is_lookup(query) and patient_searches.depends_on_fetched(state, query):
         note_unfetched(context)
+        return _searched(context, query, position, named)  # They may have been fetched meanwhile.
+    return found
+
+
+def _searched(
+    context: Context, query: Query, position: Position | None, named: set[bytes]
+) -> SearchResult:
     with context.view(logged_only=not patient_searches.is_lookup(query)) as view:
         found = view.find(query, position)
-        is_known = named or found.matches or found.total or context.omitted.unfetched
-        if not is_known and patient_searches.depends_on_fetched(view.state, query):
-            note_unfetched(context)
         patient_searches.note_unopened(context, view, query, named)
+        note_ended_plans(context, view, query, named)
         known = context.store.record_index.known(found.included)
     # Drop included resources of types that the token may not read.
     kept = tuple(record for record in found.included if context.caller.may("r", known[record].type))

@@ -11,7 +11,7 @@ from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import Issue, outcome, problem
 from gateway.fhir.person_details import details_of, person_extension
-from gateway.fhir.search.criteria import Filter, Include, TokenOperand
+from gateway.fhir.search.criteria import Include
 from gateway.fhir.search.extract import extract
 from gateway.fhir.search.index import INCLUDED_MAX, Position
 from gateway.fhir.search.paging import open_position, seal_position
@@ -25,6 +25,7 @@ from gateway.repository.client_ids import parse_search
 from gateway.repository.context import Context
 from gateway.repository.ledger_resources import LEDGER_TYPES
 from gateway.repository.patient_searches import log_search
+from gateway.repository.plan_status import excludes_revoked
 from gateway.repository.resources import to_response_resource, url_of
 from gateway.repository.search_results import Page, check_patient_ids, check_scopes
 from ledger.access.decision import Decision
@@ -73,23 +74,13 @@ def of_records(
     context: Context, query: Query, now_ms: int, page: Page, provenance: list[Resource]
 ) -> Resource:
     """Returns the Bundle for a `page` of decrypted records. Blocking."""
-    if query.type == "CarePlan" and _excludes_revoked(query):
+    if excludes_revoked(query):
         page = _without_revoked(context, page)
     entries = [
         *_matches(context, query, page.found.matches, page.opened, "match"),
         *_matches(context, query, page.found.included, page.opened, "include"),
     ]
     return _bundle(context, query, now_ms, page, entries, provenance)
-
-
-def _excludes_revoked(query: Query) -> bool:
-    for criterion in query.criteria:
-        if isinstance(criterion, Filter) and criterion.parameter.name == "status":
-            tokens = [token for token in criterion.operands if isinstance(token, TokenOperand)]
-            names_revoked = any(token.code in {REVOKED, None} for token in tokens)
-            if tokens and names_revoked == (criterion.modifier == "not"):
-                return True
-    return False
 
 
 def _without_revoked(context: Context, page: Page) -> Page:

@@ -1,24 +1,42 @@
 """Finds out whether a list may lack a permitted record of another author.
 
-Such a record is fetched only when a request names its patient, and a poll with `_since` misses it
-if it was permitted later than it was written. Only records that the caller may read count, so the
-answer reveals no others. All functions block.
+Such a record is fetched only when a request names its patient, and a poll with `_since` or
+`_lastUpdated` misses it if it was permitted later than it was written. Only records that the caller
+may read count, so the answer reveals no others. All functions block.
 """
 
 from collections.abc import Iterable
-from itertools import islice
 from typing import Final
 
 from gateway.core.errors import Denied, Erased, TooLarge, Unknown
+from gateway.fhir.search.criteria import DateOperand, Filter, Operand
+from gateway.fhir.search.parameters import LAST_UPDATED
+from gateway.fhir.search.query import Query
 from gateway.records.permissions import Permissions
 from gateway.repository.context import Context
 from ledger.identity.links import person_of
-from ledger.ids import OWNER_BYTES, owner_of
-from ledger.schema.consent import ACTIVE_CONSENTS
 from ledger.schema.record import RECORD
 
 CONSENTS_MAX: Final = 256
-"""With more pairs of a patient and a grantee on the ledger, a list warns without checking them."""
+"""If more patients have a consent for the caller or their organization, a list warns unchecked."""
+
+
+def updated_since_ms(query: Query) -> int:
+    """Returns the time before which `_lastUpdated` rules out every record in `query`, or 0."""
+    bounds = [
+        min(map(_earliest_ms, criterion.operands))
+        for criterion in query.criteria
+        if isinstance(criterion, Filter) and criterion.parameter is LAST_UPDATED
+    ]
+    return max([0, *bounds])
+
+
+def _earliest_ms(operand: Operand) -> int:
+    if not isinstance(operand, DateOperand) or operand.prefix in {"lt", "le", "eb", "ne"}:
+        return 0
+    if operand.prefix in {"gt", "sa"}:
+        return operand.range.high
+    return operand.range.low
 
 
 def has_others_record(
@@ -46,11 +64,15 @@ def _has_opened_older(permissions: Permissions, own: bytes, patient: bytes, sinc
 def note_opened_older(context: Context, patient: bytes, since_ms: int) -> None:
     """Adds a warning to the response if a permission since `since_ms` may have opened older records
     of the person with the ID `patient`."""
+    if not since_ms:
+        return
     own = context.store.chain.owner
     with context.store.reader.permissions_for(context.requester) as permissions:
         for linked in person_of(permissions.state, patient).ids:
             try:
                 context.omitted.unfetched |= _has_opened_older(permissions, own, linked, since_ms)
+            except Denied, Erased, Unknown:
+                continue
             except TooLarge:
                 context.omitted.unfetched = True
 
@@ -58,20 +80,22 @@ def note_opened_older(context: Context, patient: bytes, since_ms: int) -> None:
 def note_unfetched(context: Context, since_ms: int = 0) -> None:
     """Adds a warning to the response unless it can list all records of other authors that were
     written or permitted at or after `since_ms`."""
+    context.watch.add_everyone()
     with context.store.reader.permissions_for(context.requester) as permissions:
         context.omitted.unfetched = _may_lack_records(context, permissions, since_ms)
 
 
 def _may_lack_records(context: Context, permissions: Permissions, since_ms: int) -> bool:
     own, inventory = context.store.chain.owner, context.store.record_index.inventory
-    keys = [key for key, _ in islice(ACTIVE_CONSENTS.scan(permissions.state), CONSENTS_MAX + 1)]
-    if len(keys) > CONSENTS_MAX:
-        return True
     # Only a consent opens another author's records, and every list in an emergency has a warning.
-    patients: set[bytes] = set()
-    for key in keys:
-        if key[OWNER_BYTES:] in (own, context.requester.principal):
-            patients.update(person_of(permissions.state, owner_of(key)).ids)
+    permitters = [
+        patient
+        for grantee in (own, context.requester.principal)
+        for patient in context.store.record_index.permitters.of(grantee, CONSENTS_MAX + 1)
+    ]
+    if len(permitters) > CONSENTS_MAX:
+        return True
+    patients = {*person_of(permissions.state, patient).ids for patient in permitters}
     for patient in sorted(patients):
         try:
             absent = inventory.missing(permissions, patient)

@@ -1,13 +1,13 @@
 """`POST Patient/$match`, which asks other hospitals whether they know a person."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
 from chain.errors import Rejected
 from client.fhir_json import Number, Value
 from gateway.fhir.names import Member, Resource, reference_to
-from gateway.fhir.outcome import FhirProblem, Issue, outcome, problem
+from gateway.fhir.outcome import FhirProblem, Issue, incomplete, outcome, problem
 from gateway.fhir.questions import question_of
 from gateway.fhir.search.query import PARAMETERS_MAX
 from gateway.http.fhir.context import RequestContext, as_resource
@@ -122,12 +122,6 @@ def _entry(context: RequestContext, member: str, hit: Hit) -> Value:
 
 
 def _no_answer(member: str) -> Issue:
-    return Issue(
-        "incomplete",
-        "search.incomplete",
-        f"{member} did not answer, so it may know this person",
-        ("http.request",),
-        "ask again, with an identifier or further given names if you can, or call that hospital",
-        "warning",
-        members=(("awaited-member", member),),
-    )
+    text = f"{member} did not answer, so it may know this person"
+    fix = "ask again, with an identifier or further given names if you can, or call that hospital"
+    return replace(incomplete("unavailable", text, fix), members=(("awaited-member", member),))

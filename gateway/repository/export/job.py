@@ -18,7 +18,6 @@ from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.supported import SUPPORTED
 from gateway.records.permissions import Permissions, ReadPlan
 from gateway.records.reading import Listed, Opened
-from gateway.repository.context import OTHER_AUTHORS
 from gateway.repository.errors import to_problem
 from gateway.repository.export.jobs import File, Job
 from gateway.repository.export.outdated import (
@@ -26,6 +25,7 @@ from gateway.repository.export.outdated import (
     ChangesSince,
     has_changed_category,
 )
+from gateway.repository.omitted import OTHER_AUTHORS
 from gateway.repository.resources import resource_of
 from gateway.repository.store import ResourceStore
 from gateway.repository.unfetched import has_others_record

@@ -6,7 +6,6 @@ from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from gateway.core.errors import Unavailable
 from gateway.fhir.identity import record_id, to_record
 from gateway.fhir.names import PRINCIPAL, Resource
 from gateway.fhir.outcome import problem
@@ -19,7 +18,7 @@ from gateway.repository.context import Context
 from gateway.repository.errors import unknown
 from gateway.repository.everything import open_patient, patient_of
 from gateway.repository.resources import Parties, resource_of
-from gateway.repository.search_results import ATTEMPTS_MAX, Scope, find, opened_for, read_page
+from gateway.repository.search_results import Scope, find, opened_for, read_page
 from gateway.repository.summary.document import PROFILES, SECTIONS, Section, Summary
 from gateway.repository.summary.selection import candidates, in_report_order, ranked
 from ledger import queries
@@ -54,34 +53,37 @@ async def summary(context: Context, fhir_id: str | None, values: Mapping[str, st
     """Returns the summary of the Patient `fhir_id`, or of the one whom the `identifier` among the
     operation's parameters, `values`, names."""
     owner = await _patient(context, fhir_id, values)
-    for _ in range(ATTEMPTS_MAX):
-        opened = await open_patient(context, owner, MATCHES_MAX)
-        persons, logged = await context.pseudonyms([owner]), await context.logged([owner])
-        patients, searched = await context.in_search_thread(partial(_search, logged, persons))
-        searches = [search for found, _ in searched.values() for search in found]
-        # Reports can embed large files, which must not use up the read's size limit first.
-        searches.sort(key=lambda search: search.kind == "DiagnosticReport")
-        records = [*patients, *(record for search in searches for record in search.codes)]
-        read = await read_page(context, records, opened, is_continued=True)
-        if read is None:
-            continue
-        selected = await context.in_thread(partial(_select, context, searched, read))
-        records = [*patients, *(record for found, _ in selected.values() for record in found)]
-        entries = {record: read[record] for record in records if record in read}
-        if not entries:
-            context.omitted.raise_if_unavailable()
-        named = await context.in_thread(partial(_referenced, context, persons, entries))
-        # A medication has no name without its Medication, which may not be indexed yet.
-        shared = tuple(record for record in named if owner_of(record) not in persons)
-        await opened_for(context, Scope((), shared))
-        wanted = await context.in_search_thread(partial(_supporting, logged, named))
-        more = await read_page(context, wanted, read, is_continued=True)
-        if more is not None:
-            entries |= {record: more[record] for record in wanted if record in more}
-            subjects = [entries.pop(record) for record in patients if record in entries]
-            work = partial(_document, context, persons, subjects, entries, selected)
-            return await context.in_thread(work)
-    raise Unavailable("access.unsettled", "the patient's consents changed during the read")
+    return await context.settled(partial(_summary, context, owner))
+
+
+async def _summary(context: Context, owner: bytes) -> Resource | None:
+    opened = await open_patient(context, owner, MATCHES_MAX)
+    persons, logged = await context.pseudonyms([owner]), await context.logged([owner])
+    patients, searched = await context.in_search_thread(partial(_search, logged, persons))
+    searches = [search for found, _ in searched.values() for search in found]
+    # Reports can embed large files, which must not use up the read's size limit first.
+    searches.sort(key=lambda search: search.kind == "DiagnosticReport")
+    records = [*patients, *(record for search in searches for record in search.codes)]
+    read = await read_page(context, records, opened, is_continued=True)
+    if read is None:
+        return None
+    selected = await context.in_thread(partial(_select, context, searched, read))
+    records = [*patients, *(record for found, _ in selected.values() for record in found)]
+    entries = {record: read[record] for record in records if record in read}
+    if not entries:
+        context.omitted.raise_if_unavailable()
+    named = await context.in_thread(partial(_referenced, context, persons, entries))
+    # A medication has no name without its Medication, which may not be indexed yet.
+    shared = tuple(record for record in named if owner_of(record) not in persons)
+    await opened_for(context, Scope((), shared))
+    wanted = await context.in_search_thread(partial(_supporting, logged, named))
+    more = await read_page(context, wanted, read, is_continued=True)
+    if more is None:
+        return None
+    entries |= {record: more[record] for record in wanted if record in more}
+    subjects = [entries.pop(record) for record in patients if record in entries]
+    work = partial(_document, context, persons, subjects, entries, selected)
+    return await context.in_thread(work)
 
 
 async def _patient(context: Context, fhir_id: str | None, values: Mapping[str, str]) -> bytes:

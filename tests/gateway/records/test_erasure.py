@@ -49,6 +49,7 @@ def is_gone(harness: Harness, raw: bytes) -> bool:
 
 @pytest.mark.guarantee("P35", "C12", "C18")
 @pytest.mark.slow
+@pytest.mark.gate
 async def test_erased_patient_is_deleted_from_disk_and_vault_and_attested(
     consumers: Consumers,
 ) -> None:

@@ -4,6 +4,7 @@ import pytest
 
 from ledger.ids import new_case_id
 from ledger.schema.care import CarePlanPropose, CarePlanRespond, CarePlanRevise
+from tests.gateway.fhir.http.outcomes import causes
 from tests.gateway.http.harness import Harness
 from tests.gateway.http.sample_resources import plan
 from tests.support.care_plans import HISTORIES
@@ -62,6 +63,34 @@ async def test_status_follows_the_ledger(harness: Harness, steps, ended):
         assert found.resources == ([] if ended else [read])
         assert found.document["total"] == len(found.resources)
     assert (await harness.a.get(f"{search}&status=active,revoked")).resources == [read]
+
+
+@pytest.mark.parametrize(
+    ("who", "search", "may_be_wrong"),
+    [
+        ("clinician", "/CarePlan?patient={}&status=revoked", True),
+        ("clinician", "/CarePlan?patient={}&status:not=active", True),
+        ("clinician", "/CarePlan?patient={}&status=active&_summary=count", True),
+        ("clinician", "/CarePlan?patient={}&status=active&_count=0", True),
+        ("clinician", "/CarePlan?patient={}&_sort=status", True),
+        ("clinician", "/Patient?_id={}&_has:CarePlan:patient:status=active", True),
+        ("clinician", "?_type=Observation,CarePlan&patient={}&status=active", True),
+        ("service", "/CarePlan?status=revoked", True),
+        ("clinician", "/CarePlan?patient={}&status=active", False),
+        ("clinician", "/CarePlan?patient={}&_summary=count", False),
+        ("clinician", "/Observation?patient={}&status=final&_summary=count", False),
+    ],
+)
+async def test_a_search_that_an_ended_plan_may_falsify_warns(
+    harness: Harness, who, search, may_be_wrong
+):
+    stored = await Plan().store(harness)
+    search = search.format(stored.patient.hex())
+    await stored.do("propose accept")
+    assert causes(await harness.a.get(search, who=who)) == []
+    await stored.do("decline")
+    assert causes(await harness.a.get(search, who=who)) == ["ended-plans"] * may_be_wrong
+    assert causes(await harness.b.get(search, who=who)) == [], "B may not see the plan"
 
 
 async def test_the_authors_own_end_of_a_plan_is_kept(harness: Harness):

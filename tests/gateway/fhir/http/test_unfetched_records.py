@@ -7,6 +7,7 @@ import pytest
 from client.builder import Provision
 from gateway.fhir.identity import instant
 from gateway.repository import unfetched
+from tests.gateway.fhir.http.outcomes import causes
 from tests.gateway.http.exports import allow, download, manifest
 from tests.gateway.http.harness import Harness, observation, patient
 
@@ -77,13 +78,24 @@ async def test_poll_warns_of_recent_records_and_named_patients_are_complete(
 
 
 @pytest.mark.parametrize("is_fetched", [False, True])
-@pytest.mark.parametrize("path", ["/_history", "/Observation/_history", "/Patient/{}/$everything"])
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/_history?_since=",
+        "/Observation/_history?_since=",
+        "/Patient/{}/$everything?_since=",
+        "/Observation?patient={}&_lastUpdated=ge",
+        "/Observation?patient={}&_lastUpdated=lt2999&_lastUpdated=ge",
+        "/Observation?_lastUpdated=ge",
+        "/Consent?patient={}&_lastUpdated=ge",
+    ],
+)
 async def test_only_the_next_poll_warns_of_older_records_that_a_permission_opens(
     harness: Harness, path: str, is_fetched: bool
 ) -> None:
     def next_poll(owner: bytes) -> str:
         since = instant(harness.a.gateway.chain.tip().timestamp_ms + 1)
-        return f"{path.format(owner.hex())}?_since={since}"
+        return path.format(owner.hex()) + since
 
     owner = await admit(harness)
     await write_at_a(harness, owner)
@@ -104,6 +116,38 @@ async def test_list_warns_if_there_are_too_many_consents_to_check(
     await harness.b.get(f"/Patient/{owner.hex()}/$everything")
     monkeypatch.setattr(unfetched, "CONSENTS_MAX", 0)
     assert await warned_at_b(harness) == set(ACROSS_PATIENTS)
+
+
+async def test_only_the_callers_own_consents_count_as_too_many(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(unfetched, "CONSENTS_MAX", 1)
+    lookup, consents = "/Patient?family=Ames", {}
+    for name in ("Ames", "Bell"):
+        owner = await admit(harness, name, name)
+        consents[owner] = await harness.grant(harness.wallet(owner))
+        await harness.b.get(f"/Patient/{owner.hex()}/$everything")
+        assert causes(await harness.a.get(lookup)) == []
+    assert causes(await harness.b.get(lookup)) == ["other-authors"]
+    await harness.revoke(harness.wallet(owner), consents[owner])
+    assert causes(await harness.b.get(lookup)) == []
+
+
+@pytest.mark.parametrize("who", ["clinician", "service"])
+async def test_a_match_by_identifier_does_not_hide_that_others_may_have_one(
+    harness: Harness, who: str
+) -> None:
+    identifier = [{"system": "urn:laboratory", "value": "7"}]
+    owner = await admit(harness)
+    await write_at_a(harness, owner, identifier=identifier)
+    await harness.grant(harness.wallet(owner))
+    own = (await harness.b.post("/Patient", patient("Bell", "2"))).document["id"]
+    await harness.b.post("/Observation", observation(f"Patient/{own}", identifier=identifier))
+    reply = await harness.b.get("/Observation?identifier=urn:laboratory|7", who=who)
+    assert (len(reply.resources), causes(reply)) == (1, ["other-authors"])
+    await harness.b.get(f"/Patient/{owner.hex()}/$everything")
+    reply = await harness.b.get("/Observation?identifier=urn:laboratory|7", who=who)
+    assert (len(reply.resources), causes(reply)) == (2, [])
 
 
 async def test_provenance_fetches_its_target_or_warns(harness: Harness) -> None:
