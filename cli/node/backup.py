@@ -21,6 +21,7 @@ from client.wallets.passphrase import forbid_core_dumps
 from client.wallets.wallet import Wallet, decrypt_wallet
 from gateway import backup as backups
 from gateway.backup import Backup
+from gateway.core.changes import mark_restored
 from gateway.database import DatabaseProblem
 from gateway.keys.vault import VAULT_KEY
 from ledger.switch import RETIRED_RELEASE
@@ -161,6 +162,7 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
                     f"Warning: {configured} is missing or unreadable, and the node needs it."
                 )
     with directory.lock(""):
+        mark_restored(path)
         try:
             if any(found.entries.values()):
                 with backups.gateway_database(directory, config) as database:

@@ -9,6 +9,7 @@ import click
 
 from cli.arguments import node_directory
 from cli.output import json_option, print_document, print_progress, wants_json
+from gateway.core.changes import mark_restored
 from gateway.keys.vault import GATEWAY_FOLDER
 from gateway.records.local_log import set_aside
 from node.blocks.overrides import NOTE_CHARACTERS_MAX, VoteOverride, accept_loss
@@ -29,13 +30,14 @@ def forget(path: Path) -> None:
 
     The node then abstains until voting is safe, and serves no data until it has caught up. The
     gateway's local log of reads is out of date too, so the gateway starts a new log and submits the
-    old log's lines again.
+    old log's lines again. It also opens the inbox entry gateway.restored.
     """
     directory = _node_directory(path)
     with directory.lock(""):
         VoteStore(directory.votes_path).forget()
         directory.mark_recovering()
         set_aside(path / GATEWAY_FOLDER, RealDisk())
+        mark_restored(path)
     print_document({"forgotten": True}, "The node will abstain until it is safe to vote again.")
 
 

@@ -9,12 +9,13 @@ import click
 from chain.document import to_document
 from cli.arguments import EXISTING_FILE, PRINCIPAL_ID, hex_id
 from cli.options import patient_option, read_purpose_option
-from cli.output import column_table, print_content, print_document
+from cli.output import column_table, print_content, print_document, print_progress
 from cli.records.bundle_submission import idempotency_key
 from cli.session import Session, member_command
 from client import endpoints
 from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
+from client.inbox import is_inbox_flag, is_raised
 from client.logged_reading import KEY_GRANT_S
 from ledger.schema.fields import Purpose
 from ledger.schema.record import RecordEntry
@@ -125,9 +126,16 @@ async def list_command(session: Session, patient: bytes | None) -> None:
     """List the current version of every record of a patient or an organization."""
     records = await session.api.person_items(endpoints.RECORDS, patient or session.wallet.author)
     found = []
+    unchecked_at = set()
     for _, listed in records:
-        found.append(_document(listed.id, listed.entry) | {"erased": listed.erased})
-    print_document({"records": found}, _table(found, content=_content))
+        if not is_inbox_flag(listed.id):
+            found.append(_document(listed.id, listed.entry) | {"erased": listed.erased})
+        elif is_raised(listed.entry) and not listed.erased and listed.entry.organization:
+            unchecked_at.add(listed.entry.organization)
+    for member in sorted(unchecked_at):
+        print_progress(f"Warning: a message about this patient awaits a check at {member}.")
+    document = {"records": found, "unchecked_at": sorted(unchecked_at)}
+    print_document(document, _table(found, content=_content))
 
 
 @record.command()

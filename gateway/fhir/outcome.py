@@ -130,16 +130,16 @@ class Issue:
             "code": self.code,
             "details": {"coding": codings, "text": self.text},
         }
-        if self.members:
-            issue["extension"] = [
-                {"url": EXTENSION + name, "valueIdentifier": {"system": MEMBER, "value": member}}
-                for name, member in self.members
-            ]
-        if self.inbox_entries:
-            issue["extension"] = [
-                {"url": f"{EXTENSION}inbox-entry", "valueString": entry.hex()}
-                for entry in self.inbox_entries
-            ]
+        extensions: list[Value] = [
+            {"url": EXTENSION + name, "valueIdentifier": {"system": MEMBER, "value": member}}
+            for name, member in self.members
+        ]
+        extensions += [
+            {"url": f"{EXTENSION}inbox-entry", "valueString": entry.hex()}
+            for entry in self.inbox_entries
+        ]
+        if extensions:
+            issue["extension"] = extensions
         if self.fix:
             issue["diagnostics"] = self.fix
         if self.expression:

@@ -9,6 +9,7 @@ from client.charsets import codec_of
 from client.inbox import Details
 from gateway.fhir.demographics import format_number
 from gateway.hl7v2.admissions import patient_numbers
+from gateway.hl7v2.builder import is_restricted
 from gateway.hl7v2.codes import SEXES
 from gateway.hl7v2.conversion import convert
 from gateway.hl7v2.matching import UNCLEAR
@@ -45,7 +46,16 @@ def rejection_of(sender: Sender, data: bytes, problem: Problem) -> Rejection:
     if problem.code == UNCLEAR.code:
         names |= order_names(convert(parse(data, sender.charset), sender))
     content = Content(data, charset, str(problem), names=tuple(names), written=tuple(written))
-    return Rejection("hl7v2", sender.name, header.value(10)[:CONTROL_ID_MAX], problem.code, content)
+    label, is_shared = header.value(10)[:CONTROL_ID_MAX], _is_unrestricted(sender, data)
+    return Rejection("hl7v2", sender.name, label, problem.code, content, is_shared=is_shared)
+
+
+def _is_unrestricted(sender: Sender, data: bytes) -> bool:
+    """Returns whether the message can be parsed, and has no code that restricts a part of it."""
+    try:
+        return not is_restricted(parse(data, sender.charset).segments)
+    except Rejected:
+        return False
 
 
 def order_names(conversion: Conversion) -> set[str]:

@@ -1,13 +1,14 @@
 """The inbox: the HL7 v2 messages, FHIR writes and EPCIS requests that were not stored.
 
-Each entry is a `gateway.mark`, so its existence outlives the database. Everything else about it is
-only in the database, where its content is encrypted. See docs/inbox.md.
+Each such entry is a `gateway.mark`, so its existence outlives the database. Everything else about
+it is only in the database, where its content is encrypted. See docs/inbox.md.
 """
 
 import asyncio
 import hmac
+import logging
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -16,18 +17,19 @@ import msgspec
 from chain.block import Header
 from chain.errors import InvalidMessage
 from chain.types import DAY_MS
-from client.charsets import decode
+from client.charsets import UTF_8, decode
 from client.inbox import Details, Format, InboxEntry
 from client.redacted import Redacted
 from client.supply.recall_records import MESSAGE_ID_BYTES, RejectedMessage
 from gateway.core.chain import Chain
+from gateway.core.changes import Changes
 from gateway.core.follower import FollowedBlock
 from gateway.core.marks import ChainMarks
 from gateway.core.retry import run_with_retries
 from gateway.database import Derived, Primary
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.fhir.search.parameters import MATCH_ANY
-from gateway.index.inbox_names import InboxNames, has_patient
+from gateway.index.inbox_names import InboxNames, has_patient, is_of_patient
 from gateway.index.outside_names import is_erased_record
 from gateway.index.record_index import BATCH_RECORDS_MAX
 from gateway.keys.vault import Vault
@@ -65,11 +67,30 @@ an earlier release would not erase their content. Any change here drops all cont
 KEPT_MS: Final = 30 * DAY_MS
 CONTENT_BYTES_MAX: Final = 1 << 30
 ENTRIES_MAX: Final = 1_000_000
+NAMED_MAX: Final = 20
+"""How many entries a warning names."""
+RESTORED: Final = "gateway.restored"
+_LOSS_ADVICE: Final = """\
+The gateway's database was rebuilt or restored, or a patient was erased before they were indexed.
+All stored records are intact. Every chart and recall warns until you dismiss this entry.
+
+1. Send the HL7 v2 messages again that were rejected or in the inbox. Look up each entry whose
+   content is missing in its sending system, by its time.
+2. Send the supply chain events again whose capture jobs had not finished.
+3. Check the visits and orders for which late HL7 v2 messages may still arrive. The gateway can now
+   tell their order only by the time in the record.
+4. Review recent corrections of patients' details, which are no longer listed with the duplicates.
+5. Delete the subscriptions and named queries that have come back.
+6. Check that no sending system registers a patient again who was erased at that time.
+"""
+_LOG: Final = logging.getLogger("medlock.gateway")
 _EXPIRY_S: Final = 60.0
 _DISMISSED: Final = bytes(MESSAGE_ID_BYTES)
 """A mark has a term's hash and an entry's ID. In a mark that closes the entry, this is the term."""
 _SALE: Final = ("epcis", "dropped")
 """The term of the entries that may have sales to customers."""
+_SHARED: Final = "shared"
+"""Stands among the names of each entry that `is_shared`."""
 _OPEN: Final = """SELECT mark.message, mark.time_ms FROM rejected_goods mark
     LEFT JOIN inbox_content kept ON kept.message = mark.message
     WHERE {} AND NOT EXISTS (SELECT 1 FROM rejected_goods other
@@ -105,7 +126,8 @@ class Content(Redacted, frozen=True):
 class Rejection(NamedTuple):
     """A write for the inbox. `sender` and `label` are those of a `RejectedMessage`. Every recall
     lists it if it `hides_goods` from a search of its text. If it `may_have_sales`, every list of
-    customers warns, so every recall lists it too."""
+    customers warns, so every recall lists it too. If it `is_shared`, other members learn that its
+    patient has an entry, so it must be known to have nothing restricted."""
 
     format: Format
     sender: str
@@ -114,6 +136,7 @@ class Rejection(NamedTuple):
     content: Content | None
     hides_goods: bool = False
     may_have_sales: bool = False
+    is_shared: bool = False
 
 
 class Place(NamedTuple):
@@ -127,8 +150,10 @@ class Inbox:
     """Stores and finds the entries, without checking permissions. Synchronous methods block, and
     those that change an entry raise the errors of `Chain.send`."""
 
-    def __init__(self, chain: Chain, vault: Vault, names: InboxNames) -> None:
+    def __init__(self, chain: Chain, vault: Vault, names: InboxNames, changes: Changes) -> None:
         self._chain, self._database, self.names = chain, vault.database, names
+        self.changes = changes
+        changes.on_loss.append(self.note_loss)
         self._database.declare(SCHEMA)
         self._database.declare(DETAILS)
         self._labels = EncryptedMap(self._database, "rejections")
@@ -139,8 +164,17 @@ class Inbox:
         self.cleared_recalls: dict[int, int] = {}
         """For each recall's search that has found nothing, the `last_number` at that time."""
         self._revision = object()
+        self.on_change: Callable[[], object] = lambda: None
+        """Called in any thread after an entry has opened, closed or lost its content."""
         self._emptiness: tuple[object, bool] = (None, False)
         """Whether the inbox was empty, and at which revision."""
+        self._about_anyone: tuple[object, list[bytes]] = (None, [])
+        """The latest result of `about_anyone`, and its revision."""
+        self._being_added: list[Mapping[bytes, Rejection]] = []
+
+    def _note_change(self) -> None:
+        self._revision = object()
+        self.on_change()
 
     def id_of(self, data: bytes) -> bytes:
         return hmac.digest(self._key, data, "sha256")[:MESSAGE_ID_BYTES]
@@ -158,8 +192,12 @@ class Inbox:
         """Like `not is_empty()`, for the event loop."""
         revision, is_empty = self._emptiness
         if revision is not self._revision:
-            is_empty = await self._chain.in_thread(self.is_empty)
+            is_empty = await self._chain.in_thread(self._is_empty_and_whole)
         return not is_empty
+
+    def _is_empty_and_whole(self) -> bool:
+        self.changes.notice_loss()  # A request can come before the gateway's first count.
+        return self.is_empty()
 
     # Adding and closing.
 
@@ -171,8 +209,26 @@ class Inbox:
         new = await self._chain.in_thread(lambda: self._without_repeats(rejections))
         if not new:
             return
-        header = await self._commit([self._term(new[entry]) + entry for entry in new])
-        await self._chain.in_thread(lambda: self._store(new, header))
+        self._being_added.append(new)
+        try:
+            header = await self._commit([self._term(new[entry]) + entry for entry in new])
+            await self._chain.in_thread(lambda: self._store(new, header))
+        finally:
+            self._being_added.remove(new)
+            self._note_change()
+
+    def note_loss(self) -> None:
+        """Opens the entry which says that the gateway has lost data, in place of an earlier one. It
+        needs no mark, because the loss of this database would open it again."""
+        content = Content(_LOSS_ADVICE.encode(), UTF_8, "the gateway has lost some of its data")
+        loss = Rejection("unknown", "gateway", "restore", RESTORED, content, may_have_sales=True)
+        entry = self._chain.random(MESSAGE_ID_BYTES)
+        with self._database.writing() as rows:
+            earlier = rows.all("SELECT message FROM inbox_entry WHERE code = ?", (RESTORED,))
+            self._close([found for (found,) in earlier], 0)
+            self._insert(entry, loss, 0, self._chain.clock.wall_ms())
+        self._note_change()
+        _LOG.warning("the gateway has lost data, so every chart warns; see medlock inbox list")
 
     def _without_repeats(self, rejections: Mapping[bytes, Rejection]) -> dict[bytes, Rejection]:
         new = {}
@@ -194,19 +250,22 @@ class Inbox:
         return self.id_of(ascii(term).encode())
 
     def _store(self, rejections: Mapping[bytes, Rejection], header: Header) -> None:
-        with self._database.writing() as rows:
+        with self.changes.counted():
             for entry, rejection in rejections.items():
-                self._open(self._term(rejection), entry, header.timestamp_ms)
-                label = f"{header.height} {rejection.sender} {rejection.label}"
-                self._labels.put(entry, label.encode())
-                rows.run(
-                    "INSERT INTO inbox_entry (message, format, code, content) VALUES (?, ?, ?, ?)"
-                    " ON CONFLICT (message) DO UPDATE"
-                    " SET code = excluded.code, content = excluded.content",
-                    (entry, rejection.format, rejection.code, self._keep(entry, rejection)),
-                )
+                self._insert(entry, rejection, header.height, header.timestamp_ms)
             self.expire()
-        self._revision = object()
+        self._note_change()
+
+    def _insert(self, entry: bytes, rejection: Rejection, height: int, time_ms: int) -> None:
+        with self._database.writing() as rows:
+            self._open(self._term(rejection), entry, time_ms)
+            self._labels.put(entry, f"{height} {rejection.sender} {rejection.label}".encode())
+            rows.run(
+                "INSERT INTO inbox_entry (message, format, code, content) VALUES (?, ?, ?, ?)"
+                " ON CONFLICT (message) DO UPDATE"
+                " SET code = excluded.code, content = excluded.content",
+                (entry, rejection.format, rejection.code, self._keep(entry, rejection)),
+            )
 
     def _keep(self, entry: bytes, rejection: Rejection) -> str:
         """Stores the content of `rejection` unless that would undo an erasure. Returns what the
@@ -219,6 +278,8 @@ class Inbox:
             rows.run("DELETE FROM inbox_name WHERE message = ?", (entry,))
             insert = "INSERT INTO inbox_name (name, message) VALUES (?, ?)"
             rows.many(insert, [(self._tag(name), entry) for name in names])
+            if rejection.is_shared:
+                rows.run(insert, (self._tag(_SHARED), entry))
             before = rows.value("SELECT content FROM inbox_entry WHERE message = ?", (entry,))
             is_erased = before == "erased" or rejection.code.endswith(".erased")
             if is_erased or self.names.has_erased(rejection.content.names):
@@ -268,7 +329,7 @@ class Inbox:
                         self._close([entry], block.height)
                     else:
                         self._open(term, entry, block.timestamp_ms)
-            self._revision = object()
+            self._note_change()
         if accepted and not self.is_empty():
             listed = self.open_among([digest[:MESSAGE_ID_BYTES] for digest in accepted])
             if listed:
@@ -287,7 +348,7 @@ class Inbox:
                 self._labels.remove(entry)
                 for table in ("rejected_goods", "inbox_entry", "inbox_content", "inbox_name"):
                     rows.run(f"DELETE FROM {table} WHERE message = ?", (entry,))  # noqa: S608
-        self._revision = object()
+        self._note_change()
 
     # Losing content. The entries stay.
 
@@ -328,6 +389,7 @@ class Inbox:
             if category is None and record is None:
                 delete = "DELETE FROM inbox_name WHERE name = ?"
                 rows.many(delete, [(self._tag(name),) for name in names])
+        self._note_change()
 
     def _mentioning(self, words: Iterable[str]) -> list[bytes]:
         """Returns the entries whose patient could not be read, but that have one of `words`."""
@@ -365,6 +427,40 @@ class Inbox:
             for name in names:
                 found.update(entry for (entry,) in rows.all(select, (self._tag(name), limit)))
         return sorted(found)[:limit]
+
+    def shares(self, names: Iterable[str]) -> bool:
+        """Returns whether an entry that `is_shared` has one of `names`, and was not erased."""
+        select = """SELECT 1 FROM inbox_name named
+            JOIN inbox_name shared ON shared.message = named.message AND shared.name = ?
+            JOIN inbox_entry entry ON entry.message = named.message
+            WHERE named.name = ? AND entry.content <> 'erased' LIMIT 1"""
+        with self._database.reading() as rows:
+            return any(rows.one(select, (self._tag(_SHARED), self._tag(name))) for name in names)
+
+    def shared_names(self, after_number: int) -> set[str]:
+        """Returns the patients' names in the entries that are shared, and whose content was kept
+        after that with `after_number`."""
+        select = """SELECT kept.message FROM inbox_content kept
+            JOIN inbox_name shared ON shared.message = kept.message AND shared.name = ?
+            WHERE kept.number > ?"""
+        with self._database.reading() as rows:
+            entries = rows.all(select, (self._tag(_SHARED), after_number))
+        contents = filter(None, (self.content(entry) for (entry,) in entries))
+        return {name for content in contents for name in content.names if is_of_patient(name)}
+
+    def about_anyone(self) -> list[bytes]:
+        """Returns the newest entries that may concern any patient: the one about a loss of data,
+        and those of which only the mark has survived."""
+        revision = self._revision
+        if self._about_anyone[0] is not revision:
+            # The follower can see a mark before its entry is stored.
+            expected = {*rejections for rejections in tuple(self._being_added)}
+            described = "SELECT 1 FROM inbox_entry WHERE message = mark.message AND code <> ?"
+            limit = NAMED_MAX + len(expected)
+            places = self._places(f"NOT EXISTS ({described})", (RESTORED,), limit)
+            found = [place.id for place in places if place.id not in expected]
+            self._about_anyone = revision, found[:NAMED_MAX]
+        return self._about_anyone[1]
 
     def place_of(self, entry: bytes) -> Place | None:
         return next(iter(self._places("mark.message = ?", (entry,), 1)), None)

@@ -49,6 +49,11 @@ def has_patient(names: Iterable[str]) -> bool:
     return any(name.startswith(("owner:", "number:")) for name in names)
 
 
+def is_of_patient(name: str) -> bool:
+    """Returns whether `name` can lead to a patient."""
+    return not name.startswith("order:")
+
+
 def _values(kind: str, names: Iterable[str]) -> list[str]:
     return [name.partition(":")[2] for name in names if name.startswith(f"{kind}:")]
 

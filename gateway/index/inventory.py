@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
+from client.inbox import is_inbox_flag
 from gateway.core.chain import Chain
 from gateway.core.follower import BlockReader, FollowedBlock
 from gateway.index.search.index import IndexedRecord
@@ -170,7 +171,10 @@ class Inventory:
 
 
 def _group(state: DecodedState, record: bytes, entry: RecordEntry | None) -> GroupKey | None:
-    """Returns a record's (owner, category, author), or None if it is retracted or erased."""
+    """Returns a record's (owner, category, author), or None if it is retracted or erased, or is an
+    inbox's Flag, which no search reads."""
+    if is_inbox_flag(record):
+        return None
     if entry is None or entry.content is None or is_record_erased(state, record):
         return None
     return GroupKey(owner_of(record), entry.content.category, author_of(record, entry))

@@ -15,13 +15,14 @@ commit, only the client-assigned ids are recovered.
 
 import hmac
 import logging
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from functools import partial
 from struct import Struct
 from typing import Final, NamedTuple, TypeVar
 
 from chain.types import DAY_MS
+from client.inbox import is_inbox_flag
 from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.core.marks import ChainMarks
@@ -34,6 +35,7 @@ from gateway.fhir.search.entry import Entry, Token
 from gateway.index.coverage import Stage
 from gateway.index.record_index import BATCH_RECORDS_MAX, RecordIndex
 from gateway.keys.vault import Vault
+from gateway.records.emergency_details import original_of
 from gateway.records.erasure import approved_erasures
 from ledger import queries
 from ledger.access import patient_queries
@@ -152,6 +154,8 @@ class OutsideNames(BlockConsumer):
         self._database.declare(SCHEMA)
         self._key = vault.derive_for_ids(b"own ids")
         self._marks = ChainMarks(chain, vault.derive_for_ids(b"erased names"))
+        self.on_lost: Callable[[], None] = lambda: None
+        """Called when records were erased before their names could be remembered."""
 
     # Names in use.
 
@@ -261,15 +265,35 @@ class OutsideNames(BlockConsumer):
                 if is_erased_record(state, record)
             }
             hidden: dict[bytes, Extent] = {}
+            is_lost = False
             if erased and queries.organization_of_owner(state, owner) is None:
+                is_lost = self._has_unknown_names(state, erasure, erased)
                 try:
                     hidden.update(self._names_in_content(state, owner, erased))
                 except DamagedRow:  # It cannot be rebuilt, and the erasure must still delete it.
                     _LOG.error("a row is damaged, so a feed may bring back some erased records")
+                    is_lost = True
+        if is_lost:
+            self.on_lost()
         self._store(
             [(record[-SUFFIX_BYTES:], day, erased[record]) for record in erased], is_on_chain=True
         )
         self._store([(suffix, day, hidden[suffix]) for suffix in hidden], is_on_chain=False)
+
+    def _has_unknown_names(
+        self, state: DecodedState, erasure: bytes, erased: Collection[bytes]
+    ) -> bool:
+        """Returns whether one of the `erased` records was neither indexed nor remembered."""
+        if (self._chain.member, None) not in patient_queries.attestations(state, erasure):
+            return False  # This is a replay, and the names are on the chain.
+        # The index is asked first, because it forgets a record only once that is remembered.
+        indexed = self._index.known(list(erased))
+        unindexed = {
+            record[-SUFFIX_BYTES:]: record
+            for record in erased
+            if record not in indexed and _had_names(state, record)
+        }
+        return len(self._erased(unindexed)) < len(unindexed)
 
     def _own_records(self, state: DecodedState, owner: bytes) -> list[bytes]:
         found = RECORD.scan(state, owner)
@@ -368,6 +392,10 @@ class OutsideNames(BlockConsumer):
 def _is_current(state: DecodedState, record: bytes) -> bool:
     entry = queries.record(state, record)
     return entry is not None and not entry.retracted and not is_record_erased(state, record)
+
+
+def _had_names(state: DecodedState, record: bytes) -> bool:
+    return original_of(state, record) is None and not is_inbox_flag(record)
 
 
 def _extent(state: DecodedState, erasure: ErasureEntry, record: bytes) -> Extent:

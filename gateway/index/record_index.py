@@ -23,6 +23,7 @@ from chain.errors import InvalidMessage
 from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from client.fhir_json import Value, parse
+from client.inbox import is_inbox_flag
 from gateway.core.chain import Chain
 from gateway.core.contents import WHOLE_BYTES_MAX, Contents, Sealed, ciphertexts, name_of
 from gateway.core.errors import ReadError, Unavailable
@@ -697,8 +698,13 @@ def _listing(
     """Returns what the index stores about `item`. `member` is its author, if an organization."""
     owner, entry = owner_of(item.record), None
     public = owner == item.author and member is not None
+    is_listed = not is_inbox_flag(item.record)
     # Every member can read organizations' own records unlogged, so index no patient data there.
-    if item.resource and (not public or item.resource["resourceType"] in SHAREABLE_TYPES):
+    if (
+        item.resource
+        and is_listed
+        and (not public or item.resource["resourceType"] in SHAREABLE_TYPES)
+    ):
         resource = with_meta(item.resource, source=source_of(member, item.author))
         if resource["resourceType"] == "Patient" and item.author == owner:
             # A patient could claim another person's number, and take over the searches by it.

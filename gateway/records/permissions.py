@@ -9,6 +9,7 @@ from itertools import product, takewhile
 from typing import Final
 
 from chain.types import PrincipalKind
+from client.inbox import is_inbox_flag
 from gateway.core.errors import Denied, Erased, ReadError, Retracted, TooLarge, Unknown
 from gateway.records.emergency_details import original_of
 from gateway.records.permitted_periods import GroupKey
@@ -310,8 +311,11 @@ class Permissions:
         return is_restricted(self._state, record) and not self._is_record_permitted(record)
 
     def omits(self, record: bytes, entry: RecordEntry | None = None) -> bool:
-        """Returns whether lists must leave out `record`, because it copies a Patient's details.
-        Only in an emergency does an up-to-date copy stand in for a Patient that is denied."""
+        """Returns whether lists must leave out `record`, because it is an inbox's Flag or copies
+        a Patient's details. Only in an emergency does an up-to-date copy stand in for a Patient
+        that is denied."""
+        if is_inbox_flag(record):
+            return True
         original = original_of(self._state, record, entry)
         if original is None:
             return False

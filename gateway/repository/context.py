@@ -4,7 +4,6 @@ import hmac
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import Final, Self, TypeVar
 
 from client.crypto.sealing import Random, seeded
@@ -12,7 +11,9 @@ from client.fhir_json import canonical
 from gateway.core.errors import ReadError
 from gateway.fhir.bundles import Entry
 from gateway.fhir.outcome import Issue
+from gateway.index.inbox import NAMED_MAX
 from gateway.index.record_index_view import View
+from gateway.records.inbox_flags import flagging_members
 from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
 from gateway.records.reading import Opened
@@ -30,8 +31,6 @@ T = TypeVar("T")
 ATTEMPTS_MAX: Final = 3
 """The maximum number of times that a request is tried when consents or records change while it
 runs."""
-UNSTORED_MAX: Final = 20
-"""How many of the inbox's entries a warning names."""
 Versions = Sequence[tuple[bytes, int | None]]
 """Pairs of a record ID and a version number, or None for the latest version."""
 
@@ -152,9 +151,19 @@ class Context:
         Records whose access cannot be logged stay hidden and cause a warning in the response."""
         if not patients:
             return self
-        ids = await self.pseudonyms(patients)
-        if not self.is_urgent and await self.store.inbox.has_entries():
-            await self.in_thread(partial(self._note_unstored, ids))
+        await self.store.record_index.coverage.include(patients)
+        has_entries = not self.is_urgent and await self.store.inbox.has_entries()
+
+        def linked_and_checked() -> tuple[bytes, ...]:
+            with self.store.reader.permissions_for(self.requester) as permissions:
+                ids = self.linked(permissions, patients)
+                if not self.is_urgent:
+                    self._note_flags(permissions, ids)
+                if has_entries:
+                    self._note_unstored(permissions, ids)
+            return ids
+
+        ids = await self.in_thread(linked_and_checked)
         groups, failed = await self.store.reader.log_search(
             self.requester, sorted(ids), self.store.record_index.inventory.covering
         )
@@ -163,15 +172,21 @@ class Context:
             return self
         return replace(self, logged_groups=groups)
 
-    def _note_unstored(self, patients: Iterable[bytes]) -> None:
+    def _note_flags(self, permissions: Permissions, patients: Iterable[bytes]) -> None:
+        """Warns of the other members who have a message about one of `patients` in their inbox."""
+        for patient in patients:
+            self.omitted.flagging |= flagging_members(permissions, patient)
+        self.omitted.flagging.discard(self.store.chain.member)
+
+    def _note_unstored(self, permissions: Permissions, patients: Iterable[bytes]) -> None:
         """Warns of the inbox's entries about those `patients` whose records the caller may see."""
         inbox, names = self.store.inbox, set[str]()
-        with self.store.reader.permissions_for(self.requester) as permissions:
-            for patient in patients:
-                with suppress(ReadError):
-                    if permissions.sees_any(patient):
-                        names |= inbox.names.of_patient(patient)
-        self.omitted.unstored = inbox.naming(names, UNSTORED_MAX)
+        for patient in patients:
+            with suppress(ReadError):
+                if permissions.sees_any(patient):
+                    names |= inbox.names.of_patient(patient)
+        self.omitted.unstored = inbox.naming(names, NAMED_MAX)
+        self.omitted.lost = inbox.about_anyone() if names else []
 
     async def confirm_consents(self) -> None:
         """Checks that this node is up to date, before a search that logs no access. Logging one

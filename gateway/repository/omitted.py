@@ -7,6 +7,7 @@ from typing import Final
 
 from gateway.core.errors import Locked, ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.outcome import Issue, incomplete
+from gateway.index.inbox import NAMED_MAX
 from gateway.records.reading import Opened
 from gateway.repository.errors import to_problem
 
@@ -48,6 +49,14 @@ _CHANGED: Final = incomplete(
 )
 
 
+def unchecked_at(members: Iterable[str]) -> Issue:
+    """Returns the warning that the inboxes of `members` have an entry about a patient."""
+    named = sorted(members)
+    text = f"a message about this patient awaits a check at {', '.join(named)}"
+    warning = incomplete("unchecked", text, "ask that hospital what it says", "http.query")
+    return replace(warning, members=tuple(("unchecked-at", member) for member in named))
+
+
 class OmittedRecords:
     """Collects the reasons why a search result may be incomplete, to report them as warnings.
 
@@ -64,7 +73,8 @@ class OmittedRecords:
     - `ended_plans`: the index has the status of a care plan that has since ended on the ledger.
     - `changed`: earlier pages of the result are out of date.
 
-    `unstored` has some of the inbox's entries about the patients.
+    `unstored` has some of the inbox's entries about the patients, and `lost` some of those that
+    may be about anyone. `flagging` has the other members whose inbox has entries about them.
     """
 
     def __init__(self) -> None:
@@ -78,6 +88,8 @@ class OmittedRecords:
         self.ended_plans = False
         self.changed = False
         self.unstored: list[bytes] = []
+        self.lost: list[bytes] = []
+        self.flagging: set[str] = set()
         self._errors: dict[bytes, ReadError] = {}
 
     def __contains__(self, record: bytes) -> bool:
@@ -135,12 +147,25 @@ class OmittedRecords:
             if self.lacks_emergency:
                 fix += ", or open an emergency for the id on their card"
             yield incomplete("linked-id", text, fix, "http.query")
-        if self.unstored:
-            text = f"at least {len(self.unstored)} message(s) about this patient need a check"
-            fix = "have a clinician open them in the web app's inbox, or with medlock inbox show"
-            warning = incomplete("unchecked", text, fix, "http.query")
-            yield replace(warning, inbox_entries=tuple(self.unstored))
+        if self.unstored or self.lost or self.flagging:
+            yield self._about_inbox()
         causes = Counter(to_problem(error).issues[0] for error in self._errors.values())
         for cause, count in causes.items():
             text = f"at least {count} record(s) omitted: {cause.text}"
             yield replace(incomplete("unavailable", text, cause.fix), members=cause.members)
+
+    def _about_inbox(self) -> Issue:
+        """Returns one warning for all unchecked messages, however many there are and wherever."""
+        elsewhere = unchecked_at(self.flagging)
+        if not (self.unstored or self.lost):
+            return elsewhere
+        reasons = []
+        if count := len(self.unstored):
+            reasons.append(f"at least {count} message(s) about this patient need a check")
+        if self.lost:
+            reasons.append("the gateway has lost data, so messages may be missing")
+        if self.flagging:
+            reasons.append(elsewhere.text)
+        fix = "have a clinician open the entries in the web app's inbox, or with medlock inbox show"
+        entries = (*self.lost, *self.unstored)[:NAMED_MAX]
+        return replace(elsewhere, text="; ".join(reasons), fix=fix, inbox_entries=entries)

@@ -12,11 +12,12 @@ from chain.errors import InvalidMessage
 from client.bundle import objects_at
 from client.charsets import UTF_8, decode
 from client.fhir_json import Value, compact, parse
+from client.labels import is_labeled
 from gateway.fhir.bundles import ENTRIES_MAX
 from gateway.fhir.demographics import format_number
 from gateway.fhir.goods import contains_use
 from gateway.fhir.identity import to_record
-from gateway.fhir.names import Resource
+from gateway.fhir.names import CATEGORY, Resource
 from gateway.fhir.outcome import Issue
 from gateway.fhir.search.extract import recall_terms_of
 from gateway.fhir.supported import DRUG_TYPES, SUPPORTED, USING_TYPES
@@ -178,7 +179,19 @@ class UnstoredWrites:
             names=tuple(names),
             goods=tuple(goods),
         )
-        return rejection._replace(content=content, hides_goods=has_encoded_patch)
+        is_shared = all(map(self._is_unrestricted, parts))
+        return rejection._replace(
+            content=content, hides_goods=has_encoded_patch, is_shared=is_shared
+        )
+
+    def _is_unrestricted(self, write: _Write) -> bool:
+        """Returns whether `write` could be read, and asks for no other category than the usual."""
+        labels = self._context.store.category_rules.restricted_labels
+        if write.is_unread or write.method == "PATCH" or is_labeled(write.resource, labels):
+            return False
+        return all(
+            tag.get("system") != CATEGORY for _, tag in objects_at(write.resource, ("meta.tag",))
+        )
 
     def _patient_names(self, write: _Write) -> set[str]:
         names = self._inbox.names

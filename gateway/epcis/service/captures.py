@@ -122,7 +122,7 @@ class Captures:
             raise judgment.failures[0]
         if judgment.waits:
             job = job.after(submission, job.to_do)
-            await self._chain.in_thread(partial(self._storage.add, job))
+            await self._chain.in_thread(partial(self._storage.add, job, self._inbox.changes))
             return JobStatus(job.judged(judgment), judgment.waits)
         first = submission.captured[0]
         return await self._result(first), first.event.is_export
@@ -152,7 +152,7 @@ class Captures:
             raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
         self._quota.take((caller,), _size(job))
         try:
-            await self._chain.in_thread(partial(self._storage.add, job))
+            await self._chain.in_thread(partial(self._storage.add, job, self._inbox.changes))
         except BaseException:
             self._quota.give_back((caller,), _size(job))
             raise

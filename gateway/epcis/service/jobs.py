@@ -17,6 +17,7 @@ from client.epcis.document import EVENTS_MAX
 from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS
 from client.fhir_json import Number, Value
 from client.redacted import Redacted
+from gateway.core.changes import Changes
 from gateway.database import Database, Primary
 from gateway.epcis.model.documents import instant
 from gateway.epcis.problem import EXCEPTION, to_problem
@@ -264,7 +265,7 @@ class JobStore:
         self._database = database
         self._keys = database.keys
 
-    def add(self, job: Job) -> None:
+    def add(self, job: Job, changes: Changes) -> None:
         """Durably adds a new capture job. If this raises, the job is not kept, since nothing would
         run it. Raises `InvalidMessage` if the job could not be loaded again."""
         JOB.encode_checked(job)
@@ -273,7 +274,7 @@ class JobStore:
             with self._database.writing() as rows:
                 rows.run("DELETE FROM capture_job WHERE id = ?", (job.id,))
 
-        with self._database.writing(undo=remove):
+        with changes.counted(undo=remove):
             self.put(job)
 
     def put(self, job: Job) -> None:

@@ -16,6 +16,7 @@ from gateway.core.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.meta import is_ledgers
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.supported import SUPPORTED
+from gateway.records.inbox_flags import flagging_members
 from gateway.records.permissions import Permissions, ReadPlan
 from gateway.records.reading import Listed, Opened
 from gateway.repository.errors import to_problem
@@ -25,7 +26,7 @@ from gateway.repository.export.outdated import (
     ChangesSince,
     has_changed_category,
 )
-from gateway.repository.omitted import OTHER_AUTHORS
+from gateway.repository.omitted import OTHER_AUTHORS, unchecked_at
 from gateway.repository.resources import resource_of
 from gateway.repository.store import ResourceStore
 from gateway.repository.unfetched import has_others_record
@@ -85,6 +86,8 @@ class _Run:
         """The organizations' records that belong in the export."""
         self._closed: list[bytes] = []
         """The records that were updated since `_since`, and that the service may not export."""
+        self._flagging: set[str] = set()
+        """The members whose inbox has an entry about an exported patient."""
         self._count = 0
 
     async def run(self) -> None:
@@ -102,6 +105,9 @@ class _Run:
             for line, error in failed.items():
                 self._omit(line, error)
             await self._sort(listed)
+        if self._flagging:
+            text = "messages about some of these patients await a check"
+            self._job.notices.append(replace(unchecked_at(self._flagging), text=text))
         if self._closed and FULL_EXPORT_NEEDED not in self._job.notices:
             await self._chain.in_thread(self._note_closed)
         done: set[bytes] = set()
@@ -171,6 +177,7 @@ class _Run:
         the exported references need the ID of the Patient resource, which may be one of them."""
         if not is_included(self._job, permissions, patient):
             return []
+        self._flagging |= flagging_members(permissions, patient)
         if permissions.widened_ms(patient) > self._since_ms:
             self._new.add(patient)
         plans, left_out, is_changed = [], [], patient in self._new

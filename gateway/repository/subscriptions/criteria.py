@@ -150,6 +150,8 @@ def _readable(context: Context, criteria: Criteria, records: Sequence[bytes]) ->
         for record in records:
             if criteria.patients and owner_of(record) not in wanted:
                 continue
+            if permissions.omits(record):
+                continue
             with suppress(ReadError):  # It is denied, deleted or erased.
                 plan = permissions.plan(record)
                 if plan.basis is not None and plan.entry.organization is not None:

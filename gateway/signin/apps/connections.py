@@ -11,19 +11,17 @@ import hmac
 import re
 import secrets
 from base64 import urlsafe_b64encode
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping
 from hashlib import sha256
 from pathlib import Path
-from threading import Lock
 from typing import Final
 
 import msgspec
 
-from client.files import write_atomically
 from gateway.core.chain import Chain
+from gateway.core.changes import Changes
 from gateway.core.operator_file import OperatorFile
-from gateway.database import Database, Primary, Rows, cursors
+from gateway.database import Database, Primary, Rows
 from gateway.signin.apps.registry import read_apps
 from ledger import queries
 from ledger.access.decision import APP_PURPOSE
@@ -74,17 +72,20 @@ class Connections:
     raise `DatabaseProblem`."""
 
     def __init__(
-        self, database: Database, chain: Chain, directory: Path, patient_id: PatientFinder
+        self,
+        database: Database,
+        changes: Changes,
+        chain: Chain,
+        directory: Path,
+        patient_id: PatientFinder,
     ) -> None:
         database.declare(SCHEMA)
         self._database = database
         self._keys = database.keys
         self._chain = chain
         self.patient_id = patient_id
-        self._count_path, self._count_lock = directory / "app-changes", Lock()
-        self._count = 0
-        with suppress(OSError, ValueError):
-            self._count = int(self._count_path.read_bytes())
+        self._changes = changes
+        changes.on_loss.append(self._end_all)
         self.apps = OperatorFile(directory / APPS_FILE, read_apps)
 
     def open(self, approval: Approval, redirect_uri: str, challenge: str) -> str | None:
@@ -93,7 +94,7 @@ class Connections:
         ends. Returns None if the approval is no longer valid."""
         code = Code(redirect_uri, challenge, self._chain.clock.real_ms() + CODE_LIFE_MS)
         # Checked inside the transaction, so that an erasure cannot miss the new row.
-        with self._changing() as rows:
+        with self._changes.counted() as rows:
             if not self._is_valid(approval):
                 return None
             return self._renew(rows, secrets.token_bytes(_ID_BYTES), approval, code)
@@ -114,7 +115,7 @@ class Connections:
         with self._database.reading() as rows:
             if self._find(rows, connection) is None:
                 return None
-        with self._changing() as rows:
+        with self._changes.counted() as rows:
             found = self._find(rows, connection)
             if found is None:
                 return None
@@ -151,25 +152,10 @@ class Connections:
                 tags = [(self._tag(patient),) for patient in closed]
                 rows.many("DELETE FROM app_connection WHERE owner = ?", tags)
 
-    @contextmanager
-    def _changing(self) -> Iterator[Rows]:
-        """Opens a database transaction that changes app connections.
-
-        These transactions are counted both in the database and in a file. If the database has the
-        lower count, it was restored from a backup. All connections then end, so that a spent
-        authorization code or refresh token cannot be reused.
-        """
+    def _end_all(self) -> None:
+        """Ends every connection after a restore, so that a spent secret cannot be used again."""
         with self._database.writing() as rows:
-            count = cursors.height(rows, SCHEMA.name)
-            if count < self._count:
-                rows.run("DELETE FROM app_connection")
-            count = max(count, self._count) + 1
-            cursors.advance(rows, SCHEMA.name, count)
-            yield rows
-        # The change has committed, so the app must get its new secret even if the disk is full.
-        with self._count_lock, suppress(OSError):
-            self._count = max(count, self._count)
-            write_atomically(self._count_path, b"%d" % self._count)
+            rows.run("DELETE FROM app_connection")
 
     def _matches(self, found: _Connection, form: Mapping[str, str]) -> bool:
         client_id, code = grantee_of(found.approval.consent).hex(), found.code

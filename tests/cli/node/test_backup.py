@@ -17,6 +17,7 @@ from client.capture.planning import PlannedEvent
 from client.wallets.encrypted_file import lock
 from client.wallets.wallet import encrypt_wallet, load_wallet
 from gateway.backup import NAMESPACES, read_backup
+from gateway.core.changes import Changes
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.service.jobs import Job, JobStore
 from gateway.keys.vault import Vault, open_vault
@@ -151,7 +152,7 @@ def test_restore_says_which_capture_jobs_are_lost(medlock: Terminal) -> None:
             (b"c", 2 * DAY_MS, None),
         ):
             job = Job(name * 16, OURS, at_ms, finished_ms, "rollback", (event,), 0, ())
-            JobStore(vault.database).add(job)
+            JobStore(vault.database).put(job)
     assert backup(medlock, "create", "second", "--dir", NODE).code == 0
     assert b"urn:a:b" not in msgpack.encode(read_backup(Path("second"), b"correct horse battery"))
     restored = backup(medlock, "restore", "second", "--dir", NEW)
@@ -160,6 +161,29 @@ def test_restore_says_which_capture_jobs_are_lost(medlock: Terminal) -> None:
     assert (
         f"2 capture job(s) were unfinished, the oldest since {format_time(DAY_MS)}" in restored.err
     )
+
+
+@pytest.mark.parametrize("command", ["restore", "gateway-only", "forget"])
+def test_a_restore_tells_the_gateway_that_its_database_is_old(
+    medlock: Terminal, command: str
+) -> None:
+    def losses(node: Path) -> int:
+        noticed = []
+        with opened(node) as vault:
+            changes = Changes(vault.database, node)
+            changes.on_loss.append(lambda: noticed.append(node))
+            changes.count()
+            changes.count()
+        return len(noticed)
+
+    assert losses(NODE) == 0
+    if command == "restore":
+        assert backup(medlock, "restore", FILE, "--dir", NEW).code == 0
+    elif command == "gateway-only":
+        assert backup(medlock, "restore", FILE, "--gateway-only", "--dir", NODE).code == 0
+    else:
+        assert medlock.run("votes", "forget", "--dir", NODE).code == 0
+    assert losses(NEW if command == "restore" else NODE) == 1
 
 
 def test_gateway_only_adds_the_missing_entries(medlock: Terminal, engine: str) -> None:

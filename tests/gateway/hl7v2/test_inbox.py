@@ -119,7 +119,7 @@ async def test_bobs_result_is_one_retry_away(ward: Ward, caplog: pytest.LogCaptu
         assert await warned(ward, robert, path) == [entry]
         assert await warned(ward, robert, path, who="service") == [entry]
     summary = await ward.harness.a.get(f"/Patient/{robert.hex()}/$summary")
-    assert b"1 write(s) about this patient were not stored" in summary.body
+    assert b"1 message(s) about this patient need a check" in summary.body
     assert await warned(ward, other) == []
 
     opened = (await call(ward, "GET", f"/{entry}")).document
