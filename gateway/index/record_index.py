@@ -243,10 +243,12 @@ class RecordIndex:
         with self._database.reading() as rows:
             return list(self._former.all(rows))
 
-    def referring_to(self, record: bytes) -> Iterator[tuple[bytes, Entry]]:
-        """Yields the own and shared records that refer to `record`. Does not check permissions."""
+    def referring_to(self, *records: bytes) -> Iterator[tuple[bytes, Entry]]:
+        """Yields the own and shared records that refer to one of `records`. Does not check
+        permissions."""
+        targets = [self._index.keys.target(record.hex()) for record in records]
         with self._database.reading() as rows:
-            yield from self._index.with_terms(rows, [self._index.keys.target(record.hex())])
+            yield from self._index.with_terms(rows, targets)
 
     def own_referring_to(self, record: bytes, resource_type: str, system: str) -> list[bytes]:
         """Returns this organization's records of one type that refer to `record`, and have an
