@@ -6,7 +6,7 @@ and whether the type belongs in the emergency summary. The general category is g
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Protocol
@@ -16,12 +16,12 @@ from client.bundle import objects_at
 from client.fhir_json import canonical, parse
 from client.labels import is_labeled
 from gateway.fhir.bundles import Resource
+from gateway.fhir.copies import StoredLinks, members_of_labeled, records_at, with_copies
 from gateway.fhir.current import is_current
-from gateway.fhir.identity import to_pseudonym, to_record
+from gateway.fhir.identity import to_pseudonym
 from gateway.fhir.names import CATEGORY
 from gateway.fhir.outcome import problem
 from gateway.fhir.planning import Step
-from gateway.fhir.references import relative
 from gateway.fhir.supported import TRAILS
 from ledger.ids import (
     EMERGENCY_TYPES,
@@ -45,7 +45,7 @@ class CategoryRules:
     restricted_labels: tuple[str, ...] = ()
 
 
-class Stored(Protocol):
+class Stored(StoredLinks, Protocol):
     """An interface for the lookups in stored records that are needed to choose a category."""
 
     def category(self, record: bytes) -> bytes | None:
@@ -60,10 +60,6 @@ class Stored(Protocol):
 
     def drug_codes(self, record: bytes) -> set[str]:
         """Returns the codes of a Medication, as `system|code`."""
-        ...
-
-    def addenda(self, steps: Mapping[bytes, Step]) -> set[bytes]:
-        """Returns the stored addenda and replacements of the notes that `steps` write."""
         ...
 
 
@@ -107,16 +103,19 @@ def categories(
     new Binary takes the category of its securityContext or, failing that, of the resources that
     attach it (422 if they differ). A Medication goes into the emergency summary if a resource there
     refers to it. Any other new Medication takes the category of the resources that refer to it, if
-    they all have the same one. The addenda of a restricted note are restricted.
+    they all have the same one. A restriction covers parts and copies (see `copies`), so the
+    result can have stored records too.
     """
     found = {record: _own_category(record, written, rules, stored, now_ms) for record in written}
     hidden = {
-        record: written[record]
+        record
         for record, category in found.items()
         if category is not None and category == restricted_category(owner_of(record))
     }
-    for addendum in stored.addenda(hidden):
-        found[addendum] = restricted_category(owner_of(addendum))
+    hidden |= members_of_labeled(written, rules.restricted_labels, stored)
+    for record in with_copies(hidden, written, stored):
+        if not stored.is_organization(owner_of(record)):
+            found[record] = restricted_category(owner_of(record))
     parts = [
         record
         for record, step in written.items()
@@ -125,7 +124,7 @@ def categories(
     users = _users_of_parts(written) if parts else {}
     for part in parts:
         step, owner = written[part], owner_of(part)
-        context = list(_records(step.resource, "securityContext"))
+        context = list(records_at(step.resource, "securityContext"))
         theirs = {
             record: found[record] if record in found else stored.category(record)
             for record in (*context, *users[part])
@@ -183,7 +182,7 @@ def _trail_category(
     summary counts as the general category here, because its existence is no secret. `found` has the
     categories of this transaction's records, and `stored` looks up those of other records."""
     restricted, theirs = restricted_category(owner_of(record)), set[bytes | None]()
-    for target in (*_records(step.resource, "target"), *_records(step.resource, "entity.what")):
+    for target in (*records_at(step.resource, "target"), *records_at(step.resource, "entity.what")):
         category = found[target] if target in found else stored.category(target)
         if stored.is_organization(owner_of(target)):
             continue
@@ -220,7 +219,7 @@ def _own_category(
     if not step.type.startswith("Medication"):
         return summary
     codes = _codes(resource)
-    for drug in _records(resource, "medicationReference"):
+    for drug in records_at(resource, "medicationReference"):
         if drug in written:
             codes |= _codes(written[drug].resource)
         else:
@@ -233,11 +232,3 @@ def _own_category(
 def _codes(resource: Resource | None) -> set[str]:
     codings = objects_at(resource or {}, _DRUG_CODINGS)
     return {f"{coding.get('system')}|{coding.get('code')}" for _, coding in codings}
-
-
-def _records(resource: Resource | None, element: str) -> Iterator[bytes]:
-    """Yields the ids of the local non-Patient records that `element` of `resource` refers to."""
-    for _, reference in objects_at(resource or {}, (element,)):
-        local = relative(str(reference.get("reference")))
-        if local is not None and local[0] != "Patient" and (record := to_record(local[1])):
-            yield record

@@ -11,7 +11,7 @@ from client.fhir_json import Value, canonical
 from gateway.fhir.names import Resource, coding
 from gateway.records.emergency_details import can_have_copy, copy_id
 from gateway.records.writing import Destination, Draft
-from gateway.repository.recategorizing import StoredRecords
+from gateway.repository.stored_records import StoredRecords
 from ledger.access.decision import is_restricted
 from ledger.access.hiding import is_on
 from ledger.ids import emergency_summary, owner_of, restricted_category

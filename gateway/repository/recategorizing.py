@@ -4,113 +4,56 @@ A record changes its category with a new version. When it becomes restricted, it
 are resealed too, because other hospitals may already hold the keys that open them.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
-from typing import Final
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from client.fhir_json import canonical, parse
 from gateway.core.errors import Erased
+from gateway.fhir.bundles import Entry
 from gateway.fhir.categories import parts_of
-from gateway.fhir.identity import record_id
+from gateway.fhir.copies import (
+    LINKED_TYPES,
+    has_links,
+    is_report_or_panel,
+    members_of_labeled,
+    with_copies,
+)
+from gateway.fhir.identity import to_owner
 from gateway.fhir.meta import labeled
 from gateway.fhir.planning import Step
-from gateway.fhir.search.extract import SECURITY_CONTEXT
-from gateway.index.outside_names import ClientId
+from gateway.fhir.references import relative
 from gateway.records.emergency_details import copy_of
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
-from gateway.repository.addenda import NOTE, descendants
+from gateway.repository.addenda import NOTE, is_addendum
 from gateway.repository.context import Context
 from gateway.repository.resources import still_cited
-from gateway.repository.store import ResourceStore
+from gateway.repository.stored_records import StoredRecords
 from ledger import queries
-from ledger.access.decision import is_restricted, target_of
-from ledger.identity.links import person_of
 from ledger.ids import emergency_summary, owner_of, restricted_category
 from ledger.records.legal_holds import is_held
-from ledger.schema.record import RECORD
-from ledger.state import DecodedState, decoded
-
-_FOLLOWERS: Final = (
-    ("Binary", SECURITY_CONTEXT),
-    ("Provenance", "target"),
-    ("Provenance", "entity"),
-    ("AuditEvent", "entity"),
-)
-"""The resources that are restricted along with a record that they refer to, as (resource type,
-search parameter for that reference)."""
+from ledger.state import decoded
 
 
-@dataclass(frozen=True, slots=True)
-class StoredRecords:
-    """Looks up stored records, to help choose a write's category. All methods are blocking."""
+def must_take_turns(entry: Entry) -> bool:
+    """Returns whether `entry` writes a copy of a record, or updates a record that may have copies
+    or be one. Such writes take turns, or one that arrives during a restriction would stay readable.
+    """
+    resource, request = entry.resource, entry.request
+    if resource is None or request is None or request.type not in LINKED_TYPES:
+        return False
+    is_update = request.method == "PUT" and request.new_client_id is None
+    return is_update or has_links(resource) or is_addendum(resource)
 
-    store: ResourceStore
-    state: DecodedState
-    earlier: Mapping[ClientId, list[bytes]] = field(default_factory=dict)
-    """Maps each new resource's (type, client-assigned id) to the deleted records that had it."""
 
-    def category(self, record: bytes) -> bytes | None:
-        target = target_of(self.state, record)
-        general = self.store.writer.general_category(self.state, owner_of(record))
-        return None if target is None or target.category == general else target.category
-
-    def is_organization(self, owner: bytes) -> bool:
-        return queries.organization_of_owner(self.state, owner) is not None
-
-    def was_restricted(self, step: Step) -> bool:
-        name = step.entry.request and step.entry.request.new_client_id
-        earlier = self.earlier.get((step.type, name), ()) if name else ()
-        return any(is_restricted(self.state, earlier_record) for earlier_record in earlier)
-
-    def drug_codes(self, record: bytes) -> set[str]:
-        entries = self.store.record_index.entries([record], "Medication").values()
-        return {"|".join(code) for entry in entries for code in entry.tokens.get("code", ())}
-
-    def addenda(self, steps: Mapping[bytes, Step]) -> set[bytes]:
-        notes = {record: step.resource or {} for record, step in steps.items() if step.type == NOTE}
-        return descendants(self.store, self.state, notes) if notes else set()
-
-    def versions(self, records: Iterable[bytes]) -> Iterator[tuple[bytes, int]]:
-        """Yields (record, version) for each unrestricted version of each of `records`."""
-        for record in records:
-            last = queries.record(self.state, record)
-            if not last:
-                continue
-            restricted = restricted_category(owner_of(record))
-            for stored in queries.record_versions(self.state, record, last.version):
-                if stored.content and stored.content.category != restricted:
-                    yield record, stored.version
-
-    def followers_of(self, records: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
-        """Yields (dependent record, record) for each stored resource that must become restricted
-        along with one of `records`: a Binary whose securityContext is the record, or a Provenance
-        or AuditEvent about it. If a resource has too many references to index, it is assumed to
-        refer to every one of `records`."""
-        owners = {
-            patient_id
-            for record in records
-            for patient_id in person_of(self.state, owner_of(record)).ids
-        }
-        siblings = [sibling for owner in owners for sibling, _ in RECORD.scan(self.state, owner)]
-        for kind, name in _FOLLOWERS:
-            for follower, entry in self.store.record_index.entries(siblings, kind).items():
-                named = {target for _, target in entry.references.get(name, ())}
-                for record in records:
-                    if record_id(record) in named or name in entry.cut:
-                        yield follower, record
-
-    def can_follow(self, part: bytes, record: bytes) -> bool:
-        """Returns whether the record `part`, such as an attached Binary, can move to the category
-        of `record`. That requires that this organization wrote `part`, that it is not deleted, and
-        that both are about the same patient."""
-        entry = queries.record(self.state, part)
-        return (
-            entry is not None
-            and not entry.retracted
-            and entry.organization == self.store.chain.member
-            and owner_of(part) in person_of(self.state, owner_of(record)).ids
-        )
+def owners_named(entries: Iterable[Entry], base: str) -> set[bytes]:
+    """Returns the owners of the records that `entries` write or refer to by ID. Blocking."""
+    names = set()
+    for entry in entries:
+        if entry.request is not None and entry.request.id is not None:
+            names.add(entry.request.id)
+        references = (relative(text, base) for _, text in entry.references)
+        names.update(local[1] for local in references if local)
+    return set(filter(None, map(to_owner, names)))
 
 
 class Moves:
@@ -123,61 +66,83 @@ class Moves:
         self._context, self._written = context, written
         self._stored = StoredRecords(context.store, decoded(context.store.chain.state))
         self.moving: list[tuple[Destination, Opened]] = []
-        self._addenda: set[bytes] = set()
+        self._members: set[bytes] = set()
+        self._covered: set[bytes] = set()
+        """The restricted records of the write, with their members and copies."""
 
     async def prepare(self, steps: Mapping[bytes, Step]) -> None:
         """Decrypts the stored record versions that must be encrypted again for another category.
         This is authorized and logged like any other read, and can raise `ReadError`. `steps` has
-        the step that writes each record."""
-        if hidden := {record: steps[record] for record, _ in self._written_to(restricted_category)}:
-            await self._read(restricted_category, self._with_addenda(hidden))
-            await self._read(restricted_category, self._restricted_parts())
+        the step that writes or deletes each record."""
+        if hidden := {record for record, _ in self._written_to(restricted_category)}:
+            await self._read(restricted_category, self._with_copies(hidden, steps))
+            await self._read(restricted_category, self._restricted_parts(steps))
         if any(self._written_to(emergency_summary)):
             await self._read(emergency_summary, self._summary_drugs())
+
+    def is_needed(self) -> bool:
+        """Returns whether `add_to` has anything to add. Blocking."""
+        return any(
+            self._is_amended(opened) or self._is_resealed(to, opened) for to, opened in self.moving
+        )
 
     def add_to(self, draft: Draft) -> None:
         """Adds the category changes to `draft`, a transaction that already has the write that
         caused them. Blocking."""
-        state = self._stored.state
         for to, opened in self.moving:
-            current = queries.record(state, opened.record)
-            if opened.record not in self._written and current == opened.entry:
+            if self._is_amended(opened):
                 draft.amend(to, opened.record, opened.entry.version + 1, self._next_content(opened))
         for to, opened in self.moving:
-            is_hidden = to.category == restricted_category(to.owner)
-            author = self._context.store.chain.member
-            if is_hidden and not is_held(state, to.owner, opened.name.category, author):
+            if self._is_resealed(to, opened):
                 content = still_cited(self._context.store, opened, opened.content)
                 draft.builder.reseal(opened.record, opened.entry, content, draft.key(to))
 
-    def _next_content(self, current: Opened) -> bytes:
-        if current.record not in self._addenda:
-            return current.content
-        # An addendum can be exported without its note, so it needs a label of its own.
-        addendum = parse(current.content)
-        assert isinstance(addendum, dict), "an indexed record must be a resource"
-        return canonical(labeled(addendum))
+    def _is_amended(self, opened: Opened) -> bool:
+        current = queries.record(self._stored.state, opened.record)
+        return opened.record not in self._written and current == opened.entry
 
-    def _with_addenda(self, hidden: Mapping[bytes, Step]) -> Iterator[tuple[bytes, int]]:
-        self._addenda = self._stored.addenda(hidden)
-        state, author = self._stored.state, self._context.store.chain.owner
-        patients = (record for record, step in hidden.items() if step.type == "Patient")
-        copies = filter(None, (copy_of(state, record, author) for record in patients))
-        yield from self._stored.versions([*hidden, *sorted(self._addenda), *copies])
+    def _is_resealed(self, to: Destination, opened: Opened) -> bool:
+        if to.category != restricted_category(to.owner):
+            return False
+        author = self._context.store.chain.member
+        return not is_held(self._stored.state, to.owner, opened.name.category, author)
+
+    def _next_content(self, current: Opened) -> bytes:
+        if current.record not in self._covered:
+            return current.content
+        resource = parse(current.content)
+        assert isinstance(resource, dict), "an indexed record must be a resource"
+        # An addendum can be exported without its note, and a panel can get further members.
+        is_panel = current.record in self._members and is_report_or_panel(resource)
+        if is_panel or resource.get("resourceType") == NOTE:
+            return canonical(labeled(resource))
+        return current.content
+
+    def _with_copies(
+        self, hidden: set[bytes], steps: Mapping[bytes, Step]
+    ) -> Iterator[tuple[bytes, int]]:
+        stored, store = self._stored, self._context.store
+        written = {record: steps[record] for record in self._written}
+        self._members = members_of_labeled(written, store.category_rules.restricted_labels, stored)
+        self._covered = with_copies(hidden | self._members, written, stored)
+        patients = (record for record in sorted(hidden) if steps[record].type == "Patient")
+        details = (copy_of(stored.state, record, store.chain.owner) for record in patients)
+        others = sorted(self._covered - steps.keys())
+        yield from stored.versions([*sorted(hidden), *others, *filter(None, details)])
 
     def _written_to(self, category: Callable[[bytes], bytes]) -> Iterator[tuple[bytes, bytes]]:
         for record, (to, content) in self._written.items():
             if to.category == category(to.owner):
                 yield record, content
 
-    def _restricted_parts(self) -> Iterator[tuple[bytes, int]]:
+    def _restricted_parts(self, steps: Mapping[bytes, Step]) -> Iterator[tuple[bytes, int]]:
         stored, earlier = (
             self._stored,
             [(opened.record, opened.content) for _, opened in self.moving],
         )
         contents = (*self._written_to(restricted_category), *earlier)
         pairs = {(part, record) for record, content in contents for part in parts_of(content)}
-        seen, moved = set(self._written), set(dict(earlier))
+        seen, moved = set(steps), set(dict(earlier))
         while pairs or moved:
             pairs.update(stored.followers_of(moved))
             parts = {part for part, record in pairs if stored.can_follow(part, record)} - seen

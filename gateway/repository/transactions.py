@@ -5,7 +5,7 @@ keys against the state, so that invalid requests are rejected before anything is
 """
 
 import logging
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import cache, partial
@@ -25,7 +25,8 @@ from gateway.core.errors import Denied, Erased, Unavailable
 from gateway.fhir.bundles import Entry
 from gateway.fhir.careplans import without_ledger_extensions
 from gateway.fhir.categories import categories
-from gateway.fhir.identity import is_ledger_id, record_id, to_pseudonym, to_record
+from gateway.fhir.copies import with_own_labels
+from gateway.fhir.identity import is_ledger_id, record_id, to_owner, to_pseudonym, to_record
 from gateway.fhir.meta import is_ledgers
 from gateway.fhir.names import Resource
 from gateway.fhir.opt_outs import is_denial_marker
@@ -40,7 +41,7 @@ from gateway.index.used_keys import KeyUse, key_reused
 from gateway.records.emergency_details import original_of
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
-from gateway.repository import addenda, client_ids, ledger_resources, naming
+from gateway.repository import client_ids, ledger_resources, naming
 from gateway.repository.client_ids import VERSION_CONFLICT
 from gateway.repository.conditional_lock import StepAside, changed_topics, searched_topics
 from gateway.repository.conditions import match_entries
@@ -48,14 +49,15 @@ from gateway.repository.context import Context
 from gateway.repository.detail_copies import DetailCopy, plan_copy
 from gateway.repository.errors import unknown
 from gateway.repository.patient_entries import PatientEntries, check_nothing_dropped
-from gateway.repository.recategorizing import Moves, StoredRecords
+from gateway.repository.recategorizing import Moves, must_take_turns, owners_named
 from gateway.repository.resources import resource_of, still_cited, with_hidden_displays
 from gateway.repository.shared_drugs import with_shared_drug
 from gateway.repository.stale_imports import check_not_deleted, is_stale
+from gateway.repository.stored_records import StoredRecords
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.identity.links import person_of
-from ledger.ids import new_record_id, owner_of
+from ledger.ids import new_record_id, owner_of, restricted_category
 from ledger.schema.care import CARE_PLAN
 from ledger.schema.consent import AccessRequest
 from ledger.schema.discovery import DiscoverySet
@@ -127,8 +129,11 @@ class Transaction:
         self._patients = PatientEntries(context, self._entries, self._random_for)
         self._conditions = lookups(self._entries)
         self._names = naming.new_ids(self._entries)
-        note_patients = map(self._patients.person, addenda.patients_to_lock(self._entries))
-        self._note_locks = {(addenda.NOTE, patient) for patient in note_patients}
+        self._held = AsyncExitStack()
+        self._copy_locks: set[tuple[str, bytes]] | None = None
+        """The locks that order this write with its patients' restrictions, if it needs any."""
+        if any(map(must_take_turns, self._entries)):
+            self._copy_locks = self._locks_of(owners_named(self._entries, context.caller.base))
         self._is_repeatable = context.caller.idempotency_key is not None
         self._repeat = self._repeat_name()
         self._seed: bytes | None = None
@@ -138,6 +143,10 @@ class Transaction:
         self.changes: list[_Change] = []
         self._requests: list[tuple[Step, AccessRequest]] = []
         self._moves = Moves(context, {})
+        self._only_moves = False
+        """Whether nothing changes, except that stored copies must follow a restricted record."""
+        self._restricted_again: list[_Change] = []
+        """The updates of restricted records that change nothing."""
         self._results: dict[int, StepResult] = {}
         """The result of each entry so far, by its index."""
         self._revealed: list[bytes] = []
@@ -152,7 +161,7 @@ class Transaction:
         """Keeps other writes from creating what this one looks up, so that the later of two finds
         what the earlier has created. Raises `Busy` after waiting too long."""
         store = self._store
-        async with AsyncExitStack() as held:
+        async with self._held as held:
             hold = held.enter_async_context
             if self._key_use is not None:
                 await hold(store.used_keys.claimed(self._key_use))
@@ -160,11 +169,28 @@ class Transaction:
                 await hold(store.locks.claimed([self._repeat]))
                 caller = self._context.requester.principal
                 self._seed = held.enter_context(store.retry_secrets.attempt(caller, self._repeat))
-            await hold(store.locks.claimed([*naming.with_aliases(self._names), *self._note_locks]))
+            await hold(store.locks.claimed(naming.with_aliases(self._names)))
             await hold(store.known_patients.claimed(self._patients.people))
-            if self._conditions:  # This lock comes last, so its holder waits for no other.
+            if self._conditions:  # Only `_take_turn` locks anything after this.
                 self._step_aside = await hold(store.conditional.held(self._searched))
             yield
+
+    def _locks_of(self, owners: Iterable[bytes]) -> set[tuple[str, bytes]]:
+        people = filter(None, map(self._patients.person, owners))
+        return {("copies", person) for person in people}
+
+    async def _take_turn(self, found: Mapping[Lookup, Sequence[str]]) -> None:
+        """Keeps other writes from restricting or copying the records of this one's patients, until
+        `locked` ends. Some of them are known only from the ids that conditions have `found`."""
+        locks = self._copy_locks
+        if locks is None:
+            return
+        if found:
+            matched = {to_owner(name) for names in found.values() for name in names}
+            locks |= await self._context.in_thread(partial(self._locks_of, filter(None, matched)))
+        await self._held.enter_async_context(self._store.locks.claimed(locks))
+        # The previous holder may have failed to index its copy.
+        await self._store.index_status.wait_until_resumed(by_patient=True)
 
     def _repeat_name(self) -> bytes | None:
         """Returns the name that this write shares with its retries, which wait for it and reuse its
@@ -198,6 +224,7 @@ class Transaction:
             self._is_stored = await context.in_thread(is_stored)
         if self._conditions:
             found = await match_entries(context, self._entries, self._conditions, self._patients)
+        await self._take_turn(found)
         async with self._logging_rejections():
             changes = await context.in_thread(partial(self._decide, found))
             if not self._is_stored:
@@ -214,14 +241,20 @@ class Transaction:
             changes = await self._drop_stale_imports(changes)
             changes = self._drop_repeated(changes)
             self.changes = changes
+            await self._prepare_moves()
 
-            sealed = {
-                change.record: (change.destination, change.content)
-                for change in changes
-                if change.destination
-            }
-            self._moves = Moves(context, sealed)
-            await self._moves.prepare({change.record: change.step for change in changes})
+    async def _prepare_moves(self) -> None:
+        # An earlier release may have left copies readable, so an unchanged record moves them too.
+        changes = self.changes if self._is_stored else [*self.changes, *self._restricted_again]
+        sealed = {
+            change.record: (change.destination, change.content)
+            for change in changes
+            if change.destination
+        }
+        self._moves = Moves(self._context, sealed)
+        await self._moves.prepare({change.record: change.step for change in changes})
+        if self._moves.moving and not self.changes:
+            self._only_moves = await self._context.in_thread(self._moves.is_needed)
 
     @property
     def may_be_erased(self) -> bool:
@@ -232,7 +265,7 @@ class Transaction:
     @property
     def is_empty(self) -> bool:
         """Whether the plan has left nothing to commit."""
-        return not self.changes and not self._requests and self._mark is None
+        return not (self.changes or self._only_moves or self._requests) and self._mark is None
 
     async def commit(self) -> int:
         """Encrypts, signs and commits the plan, and returns the height of its block. Raises the
@@ -433,17 +466,22 @@ class Transaction:
         if not updates:
             return changes
         outcomes = await self._context.read_stored([(update.record, None) for update in updates])
-        unchanged: dict[int, StepResult] = {}
+        unchanged = set()
         for update, stored in zip(updates, outcomes, strict=True):
             if not isinstance(stored, Opened):
                 continue
             is_previous_version = stored.entry.version == update.version - 1
             if is_previous_version and stored.content == update.content:
-                as_stored = replace(update, version=stored.entry.version)
-                result = _written_result(as_stored, stored.entry.timestamp_ms)
-                unchanged[update.step.entry.index] = result
-        self._results |= unchanged
-        return [change for change in changes if change.step.entry.index not in unchanged]
+                self._note_unchanged(update, stored)
+                unchanged.add(update.record)
+        return [change for change in changes if change.record not in unchanged]
+
+    def _note_unchanged(self, update: _Change, stored: Opened) -> None:
+        as_stored = replace(update, version=stored.entry.version)
+        result = _written_result(as_stored, stored.entry.timestamp_ms)
+        self._results[update.step.entry.index] = result
+        if stored.name.category == restricted_category(stored.name.owner):
+            self._restricted_again.append(update)
 
     async def _drop_stale_imports(self, changes: list[_Change]) -> list[_Change]:
         """Returns `changes` without the imported ones that could undo a later change. Their status
@@ -584,9 +622,13 @@ class Transaction:
     def _changes_of(self, stored: StoredRecords, steps: tuple[Step, ...]) -> list[_Change]:
         """Returns the changes that `steps` make, and adds their access requests to `_requests`."""
         state = stored.state
+        rules = self._store.category_rules
         written = self._steps_by_written_record(steps)
+        written = with_own_labels(written, rules.restricted_labels, stored)
+        labeled = {step.entry.index: step for step in written.values()}
+        steps = tuple(labeled.get(step.entry.index, step) for step in steps)
         now_ms = self._store.chain.clock.wall_ms()
-        chosen = categories(written, self._store.category_rules, stored, now_ms)
+        chosen = categories(written, rules, stored, now_ms)
         _check_put_creates(steps)
         changes: list[_Change] = []
         for step in steps:

@@ -11,8 +11,8 @@ from client.fhir_json import parse
 from gateway.records.emergency_details import copy_id
 from gateway.records.permissions import Requester
 from gateway.repository.detail_copies import DetailCopy, plan_copy
-from gateway.repository.recategorizing import StoredRecords
 from gateway.repository.store import ResourceStore
+from gateway.repository.stored_records import StoredRecords
 
 
 async def add_missing_copies(store: ResourceStore, patients: Iterable[bytes]) -> None:
