@@ -15,6 +15,7 @@ from client.builder import TransactionBuilder
 from client.bundle import objects_at
 from gateway.core.errors import Denied, ReadError, Retracted
 from gateway.fhir.bundles import Entry, Request
+from gateway.fhir.copies import has_label
 from gateway.fhir.demographics import Demographics
 from gateway.fhir.identity import record_id
 from gateway.fhir.meta import labeled
@@ -414,7 +415,14 @@ class Comparison:
         ]
 
     def _is_hidden(self, name: str) -> bool:
-        return name in self._stored and is_restricted(self._state, self._stored[name].record)
+        """Returns whether `name` is stored and restricted. A report does not count without a label
+        of its own, because one restricted result must not hide the others."""
+        stored = self._stored.get(name)
+        if stored is None or not is_restricted(self._state, stored.record):
+            return False
+        is_report = stored.resource["resourceType"] == "DiagnosticReport"
+        more_labels = self._store.category_rules.restricted_labels
+        return not is_report or has_label(stored.resource, more_labels)
 
     def _find_omitted(self, known: Known | None) -> None:
         restricted = {sent.placeholder for sent in self._restricted_reports()}
