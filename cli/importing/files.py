@@ -10,13 +10,14 @@ from pathlib import Path
 from typing import Final, TypeAlias, TypeGuard
 
 from chain.errors import InvalidMessage
+from cli.importing.export_times import LOG, MANIFEST
 from client.fhir_json import Value, parse
 
 RESOURCE_BYTES_MAX: Final = 8 << 20
 """The largest line or Bundle entry that is read, which is also the gateway's limit."""
 CHUNK_BYTES: Final = 1 << 16
 _DATA: Final = re.compile(r".*\.(ndjson|jsonl|json)(\.gz)?", re.IGNORECASE)
-_NEVER_DATA: Final = (".", "log.ndjson", "manifest.json")
+_NEVER_DATA: Final = (".", LOG, MANIFEST)
 """How the names of hidden files and of a download tool's own files start."""
 _BUNDLE_TYPES: Final = ("transaction", "batch", "collection", "searchset")
 _TO_BRACKET: Final = re.compile(

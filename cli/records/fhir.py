@@ -13,6 +13,7 @@ import click
 
 from chain.errors import InvalidMessage
 from cli.error_mapping import explain
+from cli.importing.export_times import parse_time
 from cli.importing.files import data_files, unread_files
 from cli.importing.sending import KEY_BYTES, Sender
 from cli.importing.spool import Spool
@@ -25,6 +26,13 @@ from node.operator.errors import ImportIncomplete, InvalidArgument, NoTemporaryS
 fhir = click.Group("fhir")
 
 
+def _parse_as_of(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
+    time_ms = parse_time(text)
+    if text is not None and time_ms is None:
+        raise click.BadParameter("expected a time with its zone, such as 2026-06-01T02:00:00Z")
+    return time_ms
+
+
 @fhir.command("import")
 @click.argument("path", type=click.Path(exists=True, path_type=Path))
 @click.option(
@@ -32,8 +40,16 @@ fhir = click.Group("fhir")
     required=True,
     help="A name for the server that the data comes from. Use the same name every time.",
 )
+@click.option(
+    "--as-of",
+    "as_of_ms",
+    metavar="TIME",
+    callback=_parse_as_of,
+    help="When the files were exported, such as 2026-06-01T02:00:00Z. It dates the lines without "
+    "meta.lastUpdated, unless a manifest.json or log.ndjson has the time.",
+)
 @member_command
-async def import_command(session: Session, path: Path, source: str) -> None:
+async def import_command(session: Session, path: Path, source: str, as_of_ms: int | None) -> None:
     """Import Bulk Data NDJSON files or Bundles of any size.
 
     PATH is a folder or a file, and files may be gzipped. Rejected resources are listed on stderr.
@@ -49,7 +65,7 @@ async def import_command(session: Session, path: Path, source: str) -> None:
     try:
         with closing(Spool(source, report)) as spool:
             with Bar("reading") as bar:
-                spool.load(path, bar.advance)
+                spool.load(path, bar.advance, as_of_ms)
             await _send(session, spool, path)
             unresolved = spool.unresolved()
     except* apsw.FullError, apsw.IOError:
@@ -70,7 +86,8 @@ async def import_command(session: Session, path: Path, source: str) -> None:
     if unresolved and not wants_json():
         print_progress(
             "Some references were stored without their targets. To restore them, add the missing "
-            "resources to these files and run the same command again."
+            "resources to these files and run the same command again, with --as-of if they have "
+            "no dates."
         )
     if counts["rejected"]:
         raise ImportIncomplete(f"{counts['rejected']} lines, entries or files were rejected")

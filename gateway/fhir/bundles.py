@@ -89,6 +89,8 @@ class Entry:
     bundle_meta: Value = None
     identity: Value = None
     """What identifies the entry in a repeated write, if not its position and content."""
+    extension: Value = None
+    """The entry's own extensions, in which an import dates a deletion."""
 
     @cached_property
     def references(self) -> Sequence[tuple[str, str]]:
@@ -291,6 +293,7 @@ def _entry(value: Value, index: int, bundle_meta: Value, scope: BundleScope) -> 
         request,
         problem_for(status, issues),
         bundle_meta=bundle_meta,
+        extension=value.get("extension"),
     )
 
 

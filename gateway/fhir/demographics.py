@@ -139,9 +139,10 @@ def losses(current: Demographics, new: Demographics) -> tuple[str, ...]:
 
 def says_less(current: Demographics, new: Demographics, systems: Collection[str]) -> bool:
     """Returns whether replacing a Patient's `current` demographics with `new` would lose a birth
-    date, sex, name, patient number or whole element, such as `address`. Whole elements may be
-    dropped if `new` gives an unnamed patient a name. A patient number from one of the identifier
-    `systems` counts as lost even if another one replaces it."""
+    date, sex, name, patient number or whole element, such as `address`. Whole elements do not
+    count if `new` gives an unnamed patient a name, because `with_known_elements` keeps them. A
+    patient number from one of the identifier `systems` counts as lost even if another replaces it.
+    """
     before, after = (*current.numbers, *current.former), (*new.numbers, *new.former)
     is_named_now = bool(new.families) and not current.families
     return (
@@ -150,6 +151,26 @@ def says_less(current: Demographics, new: Demographics, systems: Collection[str]
         or not (is_named_now or set(current.elements).issubset(new.elements))
         or bool(losses(current, new))
     )
+
+
+def with_known_elements(
+    posted: dict[str, Value], stored: dict[str, Value], *, keeps_stored: bool
+) -> dict[str, Value]:
+    """Returns the `posted` Patient with the elements that only the `stored` one has. With
+    `keeps_stored`, it replaces none of the others either, except for the details and numbers."""
+    replaced = set(map(_element, posted))
+    if keeps_stored:
+        replaced &= {*DETAILS, "identifier"}
+    replaced |= {"id", "meta", "text"}  # These describe the stored version, and not the person.
+    kept = {name: value for name, value in stored.items() if _element(name) not in replaced}
+    taken = set(map(_element, kept))
+    return {name: value for name, value in posted.items() if _element(name) not in taken} | kept
+
+
+def _element(name: str) -> str:
+    """Returns the element that a JSON name belongs to, as `deceased` for `_deceasedDateTime`."""
+    name = name.removeprefix("_")
+    return _CHOICES.get(name, name)
 
 
 def beyond(patient: dict[str, Value], known: Demographics, at_ms: int) -> dict[str, Value]:

@@ -103,15 +103,31 @@ def with_server_elements(
     return {**with_meta(without_server_elements(resource), **ours), "id": fhir_id}
 
 
-def with_source_time(resource: Resource) -> Resource:
-    """Copies `meta.lastUpdated`, which the server replaces, into an extension that it stores."""
+def source_time(time: str) -> Resource:
+    """Returns the extension that says when the source of an import had a resource."""
+    return {"url": SOURCE_UPDATED, "valueInstant": time}
+
+
+def with_source_time(resource: Resource, export_time: str | None) -> Resource:
+    """Copies `meta.lastUpdated`, which the server replaces, into an extension that it stores. A
+    resource without one gets `export_time`, if that is known."""
+    time = export_time
     match resource:
-        case {"meta": {"lastUpdated": str(updated)}}:
-            extensions = (extension for _, extension in objects_at(resource, ("meta.extension",)))
-            others = [other for other in extensions if other.get("url") != SOURCE_UPDATED]
-            source_time: Resource = {"url": SOURCE_UPDATED, "valueInstant": updated}
-            return with_meta(resource, extension=[*others, source_time])
-    return resource
+        case {"meta": {"lastUpdated": str(updated)}} if last_updated_ms(resource) is not None:
+            time = updated
+    if time is None:
+        return resource
+    return with_meta(resource, extension=[*_other_extensions(resource), source_time(time)])
+
+
+def without_source_time(resource: Resource) -> Resource:
+    """Returns `resource` for a comparison that ignores what `with_source_time` has added."""
+    return with_meta(resource, extension=_other_extensions(resource))
+
+
+def _other_extensions(resource: Resource) -> list[Value]:
+    extensions = (extension for _, extension in objects_at(resource, ("meta.extension",)))
+    return [other for other in extensions if other.get("url") != SOURCE_UPDATED]
 
 
 def source_time_ms(stored: Resource) -> float | None:

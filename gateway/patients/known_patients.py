@@ -273,6 +273,10 @@ class KnownPatients:
         such as a name, an identifier or the birth date."""
         return says_less(self._stored(record), person, self._systems)
 
+    def is_nameless(self, record: bytes) -> bool:
+        """Returns whether the Patient in `record` has no family name."""
+        return not self._stored(record).families
+
     def identifies(self, record: bytes, person: Demographics) -> bool:
         """Returns whether `person` has a family name or birth date while the stored Patient in
         `record` has neither, as when an unidentified patient is finally identified."""

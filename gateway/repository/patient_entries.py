@@ -11,6 +11,7 @@ from typing import Final
 
 from chain.transaction import APPROVALS_MAX
 from client.crypto.sealing import Random
+from client.fhir_json import parse
 from client.wire import CORRECTION_HEADER
 from gateway.fhir.bundles import Entry, Resource
 from gateway.fhir.categories import tagged_category
@@ -23,6 +24,7 @@ from gateway.fhir.demographics import (
     excess,
     format_number,
     includes,
+    with_known_elements,
 )
 from gateway.fhir.identity import record_id, to_record
 from gateway.fhir.outcome import FhirProblem, Issue, problem
@@ -98,6 +100,8 @@ class PatientEntries:
         self._matched: dict[bytes, set[Demographics]] = {}
         self._pseudonyms: dict[int, bytes] = {}
         self._new: set[bytes] = set()
+        self._naming: set[int] = set()
+        """The indexes of the entries that are posted in place of a nameless Patient."""
         self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
         """The (pseudonym, demographics) of each Patient processed so far, by patient number."""
 
@@ -157,6 +161,8 @@ class PatientEntries:
                 is_conditional = request is not None and request.if_none_exist is not None
                 replaces = not is_conditional or known.identifies(record, person)
                 replaces = replaces and not known.says_less(record, person)
+                if replaces and known.is_nameless(record) and (person.families or is_conditional):
+                    self._naming.add(entry.index)
                 return record_id(record), self._may_update and replaces
         if self._is_repeatable:
             # The bundle's conditions may match what an earlier request stored for this Patient.
@@ -195,6 +201,10 @@ class PatientEntries:
     def is_new(self, patient: bytes) -> bool:
         """Returns whether this transaction registers the patient."""
         return patient in self._new
+
+    def is_naming(self, entry: Entry) -> bool:
+        """Returns whether `entry` posts a known Patient who has no family name yet."""
+        return entry.index in self._naming
 
     def check_update(self, step: Step, record: bytes, version: int) -> None:
         """Raises `FhirProblem` (409) if the update `step` would turn the Patient stored in
@@ -297,6 +307,16 @@ async def check_nothing_dropped(context: Context, steps: Sequence[Step]) -> None
             issues.append(Issue("conflict", "patient.not_replaced", text, places, fix))
     if issues:
         raise FhirProblem(409, *issues)
+
+
+def completed(step: Step, stored: Opened) -> tuple[Resource, Resource]:
+    """Returns the Patient that `step` posts, with the elements that only the nameless `stored` one
+    has: as it is to be stored, and without the displays that the writer may not see. Blocking."""
+    posted, known = step.resource or {}, parse(stored.content, bytes_max=len(stored.content))
+    assert isinstance(known, dict), "an indexed record must be a resource"
+    keeps_stored = _asks_to_keep(step.entry)
+    whole = with_known_elements(posted, known, keeps_stored=keeps_stored)
+    return whole, with_known_elements(posted, resource_of(stored), keeps_stored=keeps_stored)
 
 
 def _asks_to_keep(entry: Entry) -> bool:

@@ -1,15 +1,17 @@
 """Keeps an import from undoing what a feed, a person or a newer export has written.
 
-An import may replace its own work, unless that came from a newer export. Anyone else's change
-stays, unless the source's is dated later.
+An import may replace its own work, unless it is undated or that work came from a newer export.
+Anyone else's change stays, unless the resource's own `meta.lastUpdated` is later. An export's time
+is not enough for that, because it does not say when the source last changed the resource.
 """
 
-from collections.abc import Mapping, Sequence
-from functools import partial
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Literal
 
 from client.bundle import objects_at
+from client.fhir_json import canonical, parse
 from gateway.fhir.bundles import Entry
-from gateway.fhir.meta import last_updated_ms, source_time_ms
+from gateway.fhir.meta import last_updated_ms, source_time_ms, without_source_time
 from gateway.fhir.names import SENDER_TAG
 from gateway.fhir.outcome import Issue, problem_for
 from gateway.index.outside_names import ClientId
@@ -19,57 +21,10 @@ from gateway.repository.naming import IMPORTED_ID
 from gateway.repository.resources import resource_of
 from ledger import queries
 
-
-async def is_stale(context: Context, entry: Entry, record: bytes, current: int) -> bool:
-    """Returns whether `entry` is an import that must not replace or delete version `current` of
-    `record`. Reading that version is logged, and the answer is True if it cannot be read."""
-    if current < 1 or not _is_import(context, entry):
-        return False
-    updated_ms = last_updated_ms(entry.resource)
-    if current == 1 and updated_ms is None:
-        return False
-    (opened,) = await context.read_stored([(record, current)])
-    if not isinstance(opened, Opened):
-        return True
-    stored = await context.in_thread(partial(resource_of, opened))
-    # A time in the future comes from a wrong clock, and must not hold back later exports.
-    source_ms, now_ms = source_time_ms(stored), context.store.chain.clock.wall_ms()
-    if updated_ms is not None and source_ms is not None and updated_ms < source_ms <= now_ms:
-        return True
-    if current == 1:
-        return False
-    # A feed writes as the gateway's service, which may also run the import.
-    systems = [tag.get("system") for _, tag in objects_at(stored, ("meta.tag",))]
-    is_own = opened.entry.actor == context.requester.principal and SENDER_TAG not in systems
-    return not is_own and not _is_newer(context, entry, opened.entry.timestamp_ms)
+Verdict = Literal["write", "repeat", "stale", "undated"]
 
 
-def check_not_deleted(
-    context: Context, created: Mapping[ClientId, Entry], earlier: Mapping[ClientId, Sequence[bytes]]
-) -> None:
-    """Raises `FhirProblem` (410) for each `created` entry that imports a resource which was
-    deleted later. `earlier` has the deleted records that once had each id. Blocking."""
-    text = "the resource was deleted after it was imported"
-    fix = "leave it out, or set its meta.lastUpdated to the current time to create it again"
-    issues = []
-    for name, records in earlier.items():
-        entry = created[name]
-        deletions = filter(
-            None, (queries.record(context.store.chain.state, record) for record in records)
-        )
-        last = max(deletions, key=lambda deletion: deletion.timestamp_ms, default=None)
-        if last is None:
-            continue
-        if last.actor == context.requester.principal and last_updated_ms(entry.resource) is None:
-            continue
-        if _is_import(context, entry) and not _is_newer(context, entry, last.timestamp_ms):
-            where = (entry.request_expression("url"),)
-            issues.append(Issue("deleted", "record.retracted", text, where, fix))
-    if (error := problem_for(410, issues)) is not None:
-        raise error
-
-
-def _is_import(context: Context, entry: Entry) -> bool:
+def is_import(context: Context, entry: Entry) -> bool:
     request = entry.request
     assert request is not None, "a validated bundle entry must have a request"
     # A write with If-Match, like a patch, takes the stored version into account.
@@ -78,7 +33,90 @@ def _is_import(context: Context, entry: Entry) -> bool:
     return context.caller.is_service and is_blind and has_imported_id
 
 
-def _is_newer(context: Context, entry: Entry, stored_ms: int) -> bool:
-    """Returns whether the source updated the resource between `stored_ms` and now."""
+def judge(
+    context: Context, entry: Entry, content: bytes, current: Opened, *, may_compare: bool
+) -> Verdict:
+    """Decides whether the import `entry` may replace the version `current` with `content`, which is
+    empty for a deletion. Without `may_compare`, the answer must not confirm a guess of what someone
+    else has written. Blocking."""
+    stored = resource_of(current)
+    is_same_actor = current.entry.actor == context.requester.principal
+    if content and (may_compare or is_same_actor) and _repeats(entry, content, current):
+        return "repeat"
+    dated_ms, source_ms = _date_ms(entry), source_time_ms(stored)
+    # A time in the future comes from a wrong clock, and must not hold back later exports.
+    now_ms = context.store.chain.clock.wall_ms()
+    if dated_ms is not None and source_ms is not None and dated_ms < source_ms <= now_ms:
+        return "stale"
+    # A feed writes as the gateway's service, which may also run the import.
+    systems = [tag.get("system") for _, tag in objects_at(stored, ("meta.tag",))]
+    is_own = current.entry.version == 1 or (is_same_actor and SENDER_TAG not in systems)
+    if is_own:
+        return "undated" if dated_ms is None else "write"
     updated_ms = last_updated_ms(entry.resource)
-    return updated_ms is not None and stored_ms < updated_ms <= context.store.chain.clock.wall_ms()
+    return "write" if _is_newer(context, updated_ms, current.entry.timestamp_ms) else "stale"
+
+
+def reject_undated(entries: Iterable[Entry]) -> None:
+    """Raises `FhirProblem` (409) with an issue for each of `entries`, if there are any."""
+    text = "the import has no date, so it could undo a newer change"
+    fix = "pass the export's time with --as-of, or send meta.lastUpdated or If-Match"
+    issues = [
+        Issue("conflict", "import.undated", text, (entry.request_expression("url"),), fix)
+        for entry in entries
+    ]
+    if (error := problem_for(409, issues)) is not None:
+        raise error
+
+
+def check_not_deleted(
+    context: Context, created: Mapping[ClientId, Entry], earlier: Mapping[ClientId, Sequence[bytes]]
+) -> None:
+    """Raises `FhirProblem` for each `created` entry that imports a resource which may have been
+    deleted later. `earlier` has the deleted records that once had each id. Blocking."""
+    text = "the resource was deleted after it was imported"
+    fix = "leave it out, or set its meta.lastUpdated to the current time to create it again"
+    issues, undated = [], []
+    for name, records in earlier.items():
+        entry = created[name]
+        deletions = filter(
+            None, (queries.record(context.store.chain.state, record) for record in records)
+        )
+        last = max(deletions, key=lambda deletion: deletion.timestamp_ms, default=None)
+        if last is None or not is_import(context, entry):
+            continue
+        is_own = last.actor == context.requester.principal
+        dated_ms = _date_ms(entry) if is_own else last_updated_ms(entry.resource)
+        if is_own and dated_ms is None:
+            undated.append(entry)
+        elif not _is_newer(context, dated_ms, last.timestamp_ms):
+            where = (entry.request_expression("url"),)
+            issues.append(Issue("deleted", "record.retracted", text, where, fix))
+    reject_undated(undated)
+    if (error := problem_for(410, issues)) is not None:
+        raise error
+
+
+def _repeats(entry: Entry, content: bytes, current: Opened) -> bool:
+    """Returns whether `content` is stored already. Another export's time is no change, or each full
+    export would add a version of every resource."""
+    if content == current.content:
+        return True
+    if last_updated_ms(entry.resource) is not None:
+        return False
+    new, stored = (parse(raw, bytes_max=len(raw)) for raw in (content, current.content))
+    assert isinstance(new, dict), "an update must be a resource"
+    assert isinstance(stored, dict), "an indexed record must be a resource"
+    return canonical(without_source_time(new)) == canonical(without_source_time(stored))
+
+
+def _date_ms(entry: Entry) -> float | None:
+    """Returns the resource's own date, or else the time of its export."""
+    if entry.resource is None:
+        return source_time_ms({"meta": {"extension": entry.extension}})
+    return last_updated_ms(entry.resource) or source_time_ms(entry.resource)
+
+
+def _is_newer(context: Context, dated_ms: float | None, stored_ms: int) -> bool:
+    """Returns whether `dated_ms` is between `stored_ms` and now."""
+    return dated_ms is not None and stored_ms < dated_ms <= context.store.chain.clock.wall_ms()

@@ -21,7 +21,7 @@ from client.crypto.sealing import Random, seeded
 from client.displays import has_unidentified
 from client.fhir_json import canonical, parse
 from client.inbox import is_inbox_flag
-from gateway.core.errors import Denied, Erased, Unavailable
+from gateway.core.errors import Denied, Erased, TooLarge, Unavailable
 from gateway.fhir.bundles import Entry
 from gateway.fhir.careplans import without_ledger_extensions
 from gateway.fhir.categories import categories
@@ -48,11 +48,17 @@ from gateway.repository.conditions import match_entries
 from gateway.repository.context import Context
 from gateway.repository.detail_copies import DetailCopy, plan_copy
 from gateway.repository.errors import unknown
-from gateway.repository.patient_entries import PatientEntries, check_nothing_dropped
+from gateway.repository.patient_entries import PatientEntries, check_nothing_dropped, completed
 from gateway.repository.recategorizing import Moves, must_take_turns, owners_named
 from gateway.repository.resources import resource_of, still_cited, with_hidden_displays
 from gateway.repository.shared_drugs import with_shared_drug
-from gateway.repository.stale_imports import check_not_deleted, is_stale
+from gateway.repository.stale_imports import (
+    Verdict,
+    check_not_deleted,
+    is_import,
+    judge,
+    reject_undated,
+)
 from gateway.repository.stored_records import StoredRecords
 from ledger import queries
 from ledger.access.decision import target_of
@@ -96,7 +102,7 @@ class _Change:
     may_be_unchanged: bool = False
     """Whether this update must be compared with the stored content."""
     described: Resource | None = None
-    """The resource as stored, if a drug's description or a plan's status may not be as posted."""
+    """The resource as stored, if it may not be as posted."""
     copy: DetailCopy | None = None
     """For a Patient, the change of their details in the emergency summary."""
 
@@ -234,11 +240,12 @@ class Transaction:
 
             # The content must be final before it is compared with the stored content.
             changes = await self._describe_shared_drugs(changes)
+            changes = [await self._with_known_elements(change) for change in changes]
             changes = [await self._with_displays(change) for change in changes]
             changes = [await self._with_citation(change) for change in changes]
 
-            changes = await self._drop_unchanged(changes)
             changes = await self._drop_stale_imports(changes)
+            changes = await self._drop_unchanged(changes)
             changes = self._drop_repeated(changes)
             self.changes = changes
             await self._prepare_moves()
@@ -411,6 +418,20 @@ class Transaction:
             described[index] = change
         return described
 
+    async def _with_known_elements(self, change: _Change) -> _Change:
+        """Returns `change` with the stored elements that it lacks, if it names a nameless Patient.
+        Reading the stored Patient is logged."""
+        step = change.step
+        if step.action != "update" or not self._patients.is_naming(step.entry):
+            return change
+        (stored,) = await self._context.read_stored([(change.record, change.version - 1)])
+        if not isinstance(stored, Opened):
+            raise stored
+        whole, shown = await self._context.in_thread(partial(completed, step, stored))
+        if self._context.caller.may("r", "Patient"):
+            step = replace(step, resource=shown)
+        return replace(change, step=step, content=canonical(whole), described=whole)
+
     async def _with_displays(self, change: _Change) -> _Change:
         """Returns `change` with the stored displays that its writer could not see, and so could not
         send back. It always writes a version, or the response would confirm a guessed display."""
@@ -484,17 +505,60 @@ class Transaction:
             self._restricted_again.append(update)
 
     async def _drop_stale_imports(self, changes: list[_Change]) -> list[_Change]:
-        """Returns `changes` without the imported ones that could undo a later change. Their status
-        is 304."""
-        kept = list(changes)
-        for change in changes:
+        """Returns `changes` without the imported ones that change nothing, or that could undo a
+        later change. The status of the latter is 304. Reading the stored versions is logged."""
+        imports = [
+            change
+            for change in changes
+            if change.version > 1 and is_import(self._context, change.step.entry)
+        ]
+        if not imports:
+            return changes
+        remaining = {change.record: change for change in changes}
+        undated = []
+        has_stale = False
+        for change, stored, verdict in await self._judged(imports):
             step = change.step
-            if await is_stale(self._context, step.entry, change.record, change.version - 1):
+            if verdict == "undated":
+                undated.append(step.entry)
+            elif verdict == "stale" or stored is None:
                 self._results[step.entry.index] = StepResult(step, 304, step.id)
-                kept.remove(change)
-        if len(kept) < len(changes):  # What stays may refer to what is still deleted.
-            await self._context.in_thread(partial(self._check_deletions, kept))
-        return kept
+                del remaining[change.record]
+                has_stale = True
+            elif verdict == "write":
+                remaining[change.record] = replace(change, may_be_unchanged=False)
+            elif change.moves:  # The repeat keeps its stored date.
+                remaining[change.record] = replace(change, content=stored.content)
+            else:
+                self._note_unchanged(change, stored)
+                del remaining[change.record]
+        reject_undated(undated)
+        changes = list(remaining.values())
+        if has_stale:  # What stays may refer to what is still deleted.
+            await self._context.in_thread(partial(self._check_deletions, changes))
+        return changes
+
+    async def _judged(self, imports: list[_Change]) -> list[tuple[_Change, Opened | None, Verdict]]:
+        """Returns each of `imports` with the version that it replaces, and whether it may do so.
+        A version that cannot be read stays."""
+        context = self._context
+        versions = [(change.record, change.version - 1) for change in imports]
+        outcomes = list(await context.read_stored(versions))
+        for index, outcome in enumerate(outcomes):
+            if isinstance(outcome, TooLarge):  # It may fit if it is read alone.
+                (outcomes[index],) = await context.read_stored([versions[index]])
+
+        def judged(change: _Change, stored: object) -> tuple[_Change, Opened | None, Verdict]:
+            if not isinstance(stored, Opened):
+                return change, None, "stale"
+            step = change.step
+            may_compare = (
+                context.caller.may("r", step.type) and change.record not in self._partly_hidden
+            )
+            verdict = judge(context, step.entry, change.content, stored, may_compare=may_compare)
+            return change, stored, verdict
+
+        return await context.in_thread(lambda: list(map(judged, imports, outcomes, strict=True)))
 
     def _drop_repeated(self, changes: list[_Change]) -> list[_Change]:
         """Returns `changes`, or none if the write is stored already, because its updates and

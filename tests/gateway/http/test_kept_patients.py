@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from gateway.fhir.identity import IMPORT_ID_DIGITS
 from tests.gateway.http.feeds import Feed, by, named, requesting, stub
 from tests.gateway.http.harness import Harness, observation, transaction
@@ -80,3 +82,28 @@ async def test_conditional_create_of_an_import_names_what_is_new(harness: Harnes
         reply = await feed.send("POST", "", requesting(bundle, 0, ifNoneExist=f"_id={IMPORTED}"))
         assert reply.status == 409, new
         assert reply.issue["expression"] == [f"Bundle.entry[0].resource.{name}" for name in new]
+
+
+@pytest.mark.parametrize("request_", [{}, {"ifNoneExist": by("1").partition("?")[2]}])
+async def test_naming_a_patient_keeps_what_is_known(harness: Harness, request_: Any) -> None:
+    feed = Feed(harness)
+    known = DEATH | {"telecom": [PHONE], "address": [{"city": "Ulm"}]}
+    nameless = await feed.create(stub("1") | known)
+    anna = named("1", "Anna Ames") | {"address": [{"city": "Rom"}]}
+    reply = await feed.send("POST", "", requesting(transaction(anna), 0, **request_))
+    assert reply.status == 200, reply.body
+    # A conditional create asks for what is stored to be kept.
+    expected = anna | known if request_ else known | anna
+    assert expected.items() <= (await feed.send("GET", nameless)).document.items()
+    assert len((await feed.send("GET", f"{by('1')}&death-date=2020")).resources) == 1
+    assert await feed.refused("POST", "Patient", named("1", "Beth Bell", "1980-01-01"))
+
+
+async def test_naming_a_patient_replaces_an_element_of_another_type(harness: Harness) -> None:
+    feed = Feed(harness)
+    nameless = await feed.create(stub("1") | {"deceasedBoolean": True, "telecom": [PHONE]})
+    reply = await feed.send("POST", "Patient", named("1", "Anna Ames") | DEATH)
+    stored = (await feed.send("GET", nameless)).document
+    assert (DEATH | {"telecom": [PHONE]}).items() <= stored.items()
+    assert "deceasedBoolean" not in stored
+    assert reply.document == stored

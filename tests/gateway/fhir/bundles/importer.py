@@ -36,6 +36,10 @@ class Importer:
         raw = b"\n".join(it if isinstance(it, bytes) else json.dumps(it).encode() for it in lines)
         (self.folder / name).write_bytes(gzip.compress(raw) if name.endswith(".gz") else raw)
 
+    def date(self, time: str = "2010-01-01T00:00:00Z") -> None:
+        """Gives the files the `time` of an export, without which they could change nothing."""
+        self.write("manifest.json", [{"transactionTime": time, "output": []}])
+
     async def run(self) -> Outcome:
         self.harness.clock.follow_real_time()
         return await asyncio.to_thread(self.terminal.run, *self.command)

@@ -85,6 +85,7 @@ async def test_export_is_filed_by_owner_and_importing_again_changes_nothing(
     (importer.folder / "all.ndjson.gz").unlink()
     gone = ("Encounter/e", "Condition/c", "Observation/baby", "Observation/never", "Practitioner/d")
     importer.write("deleted.ndjson", [deletions(*gone)])
+    importer.date()
     later = [made("Medication/shared", status="active")]
     importer.write("new.ndjson", [*later, prescription("2", "Patient/2", "Medication/shared")])
     counts = await importer.counts("deleted.ndjson:1:entry[4] reference.in_use")

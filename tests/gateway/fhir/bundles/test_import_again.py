@@ -59,6 +59,7 @@ async def test_stopped_prescription_stays_stopped(
     importer.write("b.ndjson", [])
     now = instant(importer.harness.clock.now_ms)
     assert await imported(meta={"lastUpdated": now}) == ("active", 0)
+    importer.date(now)
     assert await imported(status="completed") == ("completed", 0)
 
 
@@ -137,6 +138,7 @@ async def test_older_export_does_not_replace_a_newer_one(importer: Importer) -> 
     assert await imported(order("completed", 2007)) == (["completed"], 0)
     deletion = {"request": {"method": "DELETE", "url": "MedicationRequest/m"}}
     bundle = {"resourceType": "Bundle", "type": "transaction", "entry": [deletion]}
+    importer.date()
     assert await imported(bundle) == ([], 0)
     assert await imported(order("active", 2001)) == ([], 1)
 

@@ -20,6 +20,7 @@ async def test_source_may_use_any_id(importer: Importer) -> None:
     importer.write("a.ndjson", [patient("Liz", id=ids[0]), *(it | status for it in allergies)])
     assert await importer.counts() == {"created": 5}
     importer.write("a.ndjson", [deletions(f"AllergyIntolerance/{ids[1]}")])
+    importer.date()
     assert await importer.counts() == {"deleted": 1}
     assert len(await importer.stored("AllergyIntolerance")) == 3
 
@@ -57,6 +58,7 @@ async def test_unresolved_references_are_counted_and_later_restored(importer: Im
         *(patient("Ann", id="2"), made("Binary/b", contentType="text/plain", data="aGk=")),
     ]
     importer.write("b.ndjson", targets)
+    importer.date()
     assert await importer.counts() == {"created": 4, "existing": 5, "unresolved": 3}
     (importer.folder / "b.ndjson").unlink()
     importer.write("a.ndjson", lines[:4])
