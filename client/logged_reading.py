@@ -13,7 +13,7 @@ from typing import Any, Final
 from client import endpoints
 from client.api import Client
 from client.builder import AccessClaim, TransactionBuilder
-from client.displays import without_displays
+from client.displays import UNIDENTIFIED, without_displays
 from client.errors import AccessDenied, ApiError, gateway_error
 from client.models.patients import ListedRecord
 from ledger.ids import organization_owner, owner_of
@@ -105,3 +105,24 @@ async def shown(api: Client, content: bytes, actor: bytes, purpose: Purpose) -> 
             if decision.permit:
                 hidden.remove(record)
     return without_displays(content, hidden.__contains__)
+
+
+async def without_other_persons(api: Client, content: bytes, owner: bytes) -> bytes:
+    """Returns the `content` of a record of `owner` without the displays of other people's records,
+    such as a mother's diagnosis in her child's chart."""
+    named: set[bytes] = set()
+    without_displays(content, named.add)  # This only collects the records.
+    others = set(map(owner_of, named - {UNIDENTIFIED})) - {owner}
+    if others:
+        others -= set(map(organization_owner, await api.organizations()))
+    if not others:
+        return content
+    try:
+        identity = await api.get(endpoints.IDENTITY, owner)
+    except ApiError as error:
+        # A reader who may not know the person's other IDs gets none of their displays.
+        if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
+            raise
+    else:
+        others -= {linked.id for linked in identity.linked}
+    return without_displays(content, lambda record: owner_of(record) in others)

@@ -20,7 +20,7 @@ from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, open_content
 from client.crypto.shares import combine, open_share
 from client.errors import ApiError, ClientError, NotARecipient, Tampered, UsageError
-from client.logged_reading import KEY_GRANT_S, is_logged, log_access, shown
+from client.logged_reading import KEY_GRANT_S, is_logged, log_access, shown, without_other_persons
 from client.models.patients import ListedRecord
 from client.transport import DOWNLOAD_BYTES_MAX
 from client.wallets.wallet import Wallet
@@ -108,10 +108,12 @@ class RecordReader:
         key = await self.category_key(name)
         attachment = await self._api.attachment(content.ciphertext, bytes_max, of=listed)
         opened = open_record(attachment, listed.id, listed.entry, key, self._chain_id)
+        visible = opened.content
+        if self.wallet.kind in {"patient", "proxy"}:
+            visible = await without_other_persons(self._api, visible, owner_of(listed.id))
         if must_log:
-            visible = await shown(self._api, opened.content, actor, purpose)
-            return replace(opened, content=visible)
-        return opened
+            visible = await shown(self._api, visible, actor, purpose)
+        return replace(opened, content=visible)
 
     async def _log(self, record: bytes, actor: bytes, purpose: Purpose) -> None:
         if self._api.network is None:

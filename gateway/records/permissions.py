@@ -327,10 +327,12 @@ class Permissions:
         return patient.timestamp_ms > copy.timestamp_ms or is_record_erased(self._state, original)
 
     def hides_display(self, record: bytes) -> bool:
-        """Returns whether a reference to `record` must not say what it is about: it is restricted
-        and the requester may not read it, or it has moved, and may have been restricted since."""
+        """Returns whether a reference to `record` must not say what it is about: it is hidden from
+        the requester, or it has moved, and may have been restricted since."""
+        if self.hides(record):
+            return True
         if is_restricted(self._state, record):
-            return not self._is_record_permitted(record)
+            return False
         tombstone = ERASED_RECORD.get(self._state, record)
         return tombstone is not None and owner_of(tombstone.erasure) != owner_of(record)
 

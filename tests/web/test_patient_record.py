@@ -13,6 +13,7 @@ from client.crypto.category import CategoryName, new_category_key
 from client.crypto.content import CHUNK_BYTES, HEADER_BYTES, content_id_of, seal_content
 from client.crypto.sealing import new_private_key
 from client.wallets.wallet import card, card_code, recipient
+from ledger.ids import organization_owner
 from testnet.links import link
 from tests.client.crypto.dishonest_author import DishonestAuthor, chunks
 from tests.support.displays import WITHOUT_RECORD_ID
@@ -245,3 +246,28 @@ def test_a_proxy_sees_only_the_displays_of_entries_that_they_may_read(consortium
         for index, (_, reference, is_kept) in enumerate(WITHOUT_RECORD_ID):
             display = reference.get("display", f"Case {index}.")
             assert (display in saved) == (is_kept or may_read_all), index
+
+
+def test_a_patient_sees_no_display_of_another_persons_entry(consortium, patient, devices):
+    builder = patient.builder("hospital-a")
+    readers = tuple(recipient(consortium.wallet(name)) for name in (patient.name, "hospital-a"))
+    key = builder.open_category(bytes.fromhex(patient.id), readers)
+    own = builder.put(b'{"resourceType":"Condition"}', key)
+    staff = organization_owner("hospital-a") + random_bytes(16)
+    order = {"resourceType": "MedicationRequest", "status": "active"}
+    order["medicationCodeableConcept"] = {"text": "Zidovudine"}
+    order["requester"] = {"reference": f"Practitioner/{staff.hex()}", "display": "Dr. Oh"}
+    order["reasonReference"] = [
+        {"reference": f"Condition/{random_bytes(32).hex()}", "display": "HIV infection"},
+        {"reference": f"Condition/{own.hex()}", "display": "Exposure at birth"},
+    ]
+    builder.put(json.dumps(order).encode(), key)
+    patient.commit(builder)
+    page = devices.open(patient.name, "patient/record")
+    shows(page, "Zidovudine")
+    with page.expect_download() as download:
+        press(page, "Download (FHIR)")
+    saved = download.value.path().read_text()
+    assert "Exposure at birth" in saved
+    assert "Dr. Oh" in saved
+    assert "HIV" not in saved + page.content()

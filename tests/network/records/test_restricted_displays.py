@@ -56,3 +56,44 @@ async def test_a_proxy_gets_only_the_displays_of_what_they_may_read(network):
             seen = (await proxy.read_record(prescription.id)).resource
     assert [reason.get("display") for reason in seen["reasonReference"]] == [None, "Asthma", None]
     assert seen["requester"]["display"] == "Dr. Oh"
+
+
+async def test_a_patient_or_proxy_gets_no_display_of_another_persons_record(network):
+    def connect(wallet):
+        url, genesis = network.node("hospital-a").api_url, network.path / "genesis.json"
+        return medlock.connect(url, wallet, genesis, timeout_s=60)
+
+    mother, child = network.new_patient(), network.new_patient()
+    wallet = medlock.new_wallet("proxy", None, random_bytes)
+    focus = []
+    async with connect(network.wallet("hospital-a")) as author:
+        for patient, text, category in (
+            (mother, "HIV infection", "restricted"),
+            (mother, "Diabetes", "general"),
+            (child, "Asthma", "general"),
+        ):
+            condition = {"resourceType": "Condition", "subject": {"reference": patient.reference}}
+            written = await author.write_record(condition, category=category)
+            focus.append({"reference": f"Condition/{written.id.hex()}", "display": text})
+        doctor = await author.write_record({"resourceType": "Practitioner", "active": True})
+        focus.append({"reference": f"Practitioner/{doctor.id.hex()}", "display": "Dr. Oh"})
+        result = await author.write_record(
+            {
+                "resourceType": "Observation",
+                "status": "final",
+                "code": {"text": "Exposure at birth"},
+                "subject": {"reference": child.reference},
+                "focus": focus,
+            }
+        )
+    for patient in (mother, child):
+        async with connect(network.wallet(patient)) as own:
+            builder, scope = own.builder(), ProxyScope(("read",), ())
+            is_new = patient is mother
+            builder.appoint_proxy(medlock.card(wallet), wallet.signing_key, scope, new=is_new)
+            await own.commit(builder)
+    for reader in (network.wallet(child), wallet):
+        async with connect(reader) as client:
+            seen = (await client.read_record(result.id)).resource
+        displays = [reference.get("display") for reference in seen["focus"]]
+        assert displays == [None, None, "Asthma", "Dr. Oh"]

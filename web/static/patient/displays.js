@@ -1,4 +1,4 @@
-/** Hides what references say about entries that a proxy may not read. Only such a proxy loads it. */
+/** Hides what references say about other people's entries, and those that a proxy may not read. */
 
 const WITHHELD = '<div xmlns="http://www.w3.org/1999/xhtml">This text is withheld.</div>';
 const PLACEHOLDER = /^(?:\w+ that was not imported|More readings, which are not listed here)$/;
@@ -40,8 +40,9 @@ function isUnidentified(resource, element, reference) {
 /**
  * As in `client/displays.py`. Returns whether `resource` was changed.
  * @param {any} resource @param {(id: string) => boolean} isHidden
+ * @param {boolean} isLimited Whether the reader may lack an entry that is named without its ID.
  */
-export function hideDisplays(resource, isHidden) {
+export function hideDisplays(resource, isHidden, isLimited) {
   /** @type {[string, any][]} */
   const objects = [["", resource]];
   let hasHidden = false;
@@ -50,7 +51,7 @@ export function hideDisplays(resource, isHidden) {
       if (value instanceof Object) objects.push([Array.isArray(object) ? element : name, value]);
     if (!(object.display || object._display)) continue;
     const id = /\/([0-9a-f]{64})(?:[/#]|$)/.exec(object.reference)?.[1];
-    const mustHide = id ? isHidden(id) : isUnidentified(resource, element, object);
+    const mustHide = id ? isHidden(id) : isLimited && isUnidentified(resource, element, object);
     if (!mustHide) continue;
     delete object.display;
     delete object._display;

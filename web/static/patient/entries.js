@@ -5,6 +5,7 @@ import { clearCache } from "../lib/database.js";
 import { unreachable } from "../lib/problems.js";
 import { RecordReader, emergencySummary, restrictedCategory } from "../lib/records.js";
 import { t } from "../lib/i18n.js";
+import { hideDisplays } from "./displays.js";
 import { Patient } from "./patient.js";
 /** @import {Label} from "../lib/content.js" */
 /** @import {Listed} from "../lib/records.js" */
@@ -171,18 +172,19 @@ export async function openEntry(patient, entry) {
 async function decrypted(patient, entry) {
   if (entry.error) throw entry.error;
   let raw = await readerOf(patient, entry.id).content(entry);
-  const displays = patient.isLimited ? await import("./displays.js").catch(unreachable) : null;
-  // A proxy cannot tell which of the person's other entries are restricted, so all count.
+  const { isLimited, session } = patient;
   /** @param {string} id */
   function isHidden(id) {
     const isOwn = id.startsWith(patient.id) || Boolean(patient.linkOf(id));
-    return isOwn && !readerOf(patient, id).listed.has(id);
+    if (!isOwn) return !session.member(id.slice(0, 32));
+    // A proxy cannot tell which of the person's other entries are restricted, so all count.
+    return isLimited && !readerOf(patient, id).listed.has(id);
   }
   try {
     const resource = JSON.parse(fromUtf8(raw));
-    if (displays?.hideDisplays(resource, isHidden)) {
+    if (hideDisplays(resource, isHidden, isLimited)) {
       const exact = JSON.parse(fromUtf8(raw), withDigits);
-      displays.hideDisplays(exact, isHidden);
+      hideDisplays(exact, isHidden, isLimited);
       raw = utf8(JSON.stringify(exact));
     }
     return { raw, resource: typeof resource.resourceType === "string" ? resource : null };

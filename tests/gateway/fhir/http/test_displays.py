@@ -7,7 +7,10 @@ import pytest
 from client.builder import Provision
 from ledger.ids import restricted_category
 from tests.gateway.fhir.http.categorized import label, liz_of, located, patch, record_of
+from tests.gateway.fhir.http.subjects import about, entry, to, write
+from tests.gateway.http.apps import enroll_app
 from tests.gateway.http.exports import allow, exported
+from tests.gateway.http.harness import patient
 from tests.gateway.http.helpers import read
 
 SECRET = "HIV infection"
@@ -131,3 +134,15 @@ async def test_an_update_of_the_hidden_form_keeps_and_reveals_nothing_hidden(
     headers = {"Content-Type": "application/json-patch+json"}
     assert (await harness.a.ask("PATCH", path, data=guess, headers=headers)).status >= 400
     assert (await harness.a.put(path, after)).headers["ETag"] == 'W/"3"'
+
+
+async def test_a_patients_app_gets_no_display_of_another_persons_record(harness, tmp_path):
+    _, wallet, subject = await liz_of(harness)
+    _, mothers = await write(harness, patient("Ames"), about("Condition", to(entry(0))))
+    (own,) = await write(harness, about("Condition", subject))
+    focus = [to(mothers) | {"display": SECRET}, to(own) | {"display": "Asthma"}]
+    (result,) = await write(harness, about("Observation", subject, focus=focus))
+    app = await enroll_app(harness, harness.a, tmp_path)
+    tokens = await app.connect(wallet, await app.permit(wallet))
+    seen = (await app.get(tokens, f"/{result}")).document
+    assert [reference.get("display") for reference in seen["focus"]] == [None, "Asthma"]
