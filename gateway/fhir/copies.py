@@ -16,6 +16,7 @@ from gateway.fhir.meta import labeled
 from gateway.fhir.names import CATEGORY, Resource
 from gateway.fhir.planning import Step
 from gateway.fhir.references import relative
+from ledger.ids import owner_of
 
 
 class Link(NamedTuple):
@@ -40,11 +41,18 @@ LINKED_TYPES: Final = frozenset(link.type for link in LINKS).union(
     ("ImagingStudy", "Media", "MolecularSequence", "QuestionnaireResponse")
 )
 """The resource types at either end of a link."""
+DOCUMENT_LINKS: Final = (
+    Link("DocumentReference", "relatesTo.target.identifier", "relatesto"),
+    Link("Composition", "relatesTo.targetIdentifier", "related-id"),
+)
+"""The links in which a document names another of its type by an identifier."""
+DOCUMENT_TYPES: Final = frozenset(link.type for link in DOCUMENT_LINKS)
+DocumentName = tuple[str, str, str]
+"""A document's (resource type, identifier system, identifier value)."""
 
 
 class StoredLinks(Protocol):
-    """The lookups in stored records that are needed to follow `LINKS`. Only records that this
-    organization can move to another category are returned."""
+    """The lookups in stored records that are needed to follow links."""
 
     def is_restricted(self, record: bytes) -> bool: ...
 
@@ -58,6 +66,10 @@ class StoredLinks(Protocol):
 
     def copies(self, records: Collection[bytes], written: Mapping[bytes, Step]) -> set[bytes]:
         """Returns the stored records that may repeat one of `records`."""
+        ...
+
+    def documents(self, name: DocumentName, owner: bytes) -> list[bytes]:
+        """Returns the stored documents called `name` about the same person as `owner`."""
         ...
 
     def can_follow(self, part: bytes, record: bytes) -> bool:
@@ -83,7 +95,9 @@ def records_at(resource: Resource | None, element: str) -> Iterator[bytes]:
 
 
 def has_links(resource: Resource) -> bool:
-    return any(any(objects_at(resource, (link.element,))) for link in _links_of(resource))
+    kind = resource.get("resourceType")
+    elements = tuple(link.element for link in LINKS if link.type == kind)
+    return any(objects_at(resource, elements))
 
 
 def is_report_or_panel(resource: Resource) -> bool:
@@ -147,28 +161,51 @@ def with_copies(
     and all records that repeat one of those, directly or not."""
     pending = set(hidden)
     written_copies: defaultdict[bytes, set[bytes]] = defaultdict(set)
-    for record, step in written.items():
-        for source in _named(step):
-            written_copies[source].add(record)
-            if stored.is_restricted(source):
-                pending.add(record)
-    created = {record for record, step in written.items() if step.action == "create"}
+    for record, source in _sources(written, stored):
+        written_copies[source].add(record)
+        if stored.is_restricted(source):
+            pending.add(record)
+    # Nothing stored can name a new record, except by a document's identifier.
+    unnamed = {
+        record
+        for record, step in written.items()
+        if step.action == "create" and step.type not in DOCUMENT_TYPES
+    }
     found: set[bytes] = set()
     while pending:
         found |= pending
-        copies = stored.copies(pending - created, written)
+        copies = stored.copies(pending - unnamed, written)
         copies.update(*(written_copies[source] for source in pending))
         pending = copies - found
     return found
 
 
-def _links_of(resource: Resource) -> list[Link]:
-    return [link for link in LINKS if link.type == resource.get("resourceType")]
+def _sources(written: Mapping[bytes, Step], stored: StoredLinks) -> Iterator[tuple[bytes, bytes]]:
+    """Yields each `written` record with each record that it may repeat."""
+    for record, step in written.items():
+        yield from ((record, source) for source in _named(step))
+    for link in DOCUMENT_LINKS:
+        documents = {record: step for record, step in written.items() if step.type == link.type}
+        called: defaultdict[DocumentName, list[bytes]] = defaultdict(list)
+        for record, step in documents.items():
+            for name in _names_at(step, "masterIdentifier", "identifier"):
+                called[name].append(record)
+        for record, step in documents.items():
+            for name in _names_at(step, link.element):
+                sources = (*called[name], *stored.documents(name, owner_of(record)))
+                yield from ((record, source) for source in sources)
+
+
+def _names_at(document: Step, *elements: str) -> Iterator[DocumentName]:
+    for _, identifier in objects_at(document.resource or {}, elements):
+        match identifier:
+            case {"system": str(system), "value": str(value)}:
+                yield document.type, system, value
 
 
 def _named(step: Step, *, members_only: bool = False) -> Iterator[bytes]:
-    for link in _links_of(step.resource or {}):
-        if link.names_members or not members_only:
+    for link in LINKS:
+        if link.type == step.type and (link.names_members or not members_only):
             yield from records_at(step.resource, link.element)
 
 

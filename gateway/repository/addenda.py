@@ -6,8 +6,7 @@ They can quote the note, so they become restricted with it. The functions are bl
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from client.bundle import objects_at
-from gateway.fhir.names import KEY_SYSTEM, PARENT, Resource
+from gateway.fhir.names import KEY_SYSTEM, PARENT
 from gateway.fhir.search.entry import Entry
 from gateway.index.outside_names import Identifier
 from gateway.repository.store import ResourceStore
@@ -16,14 +15,6 @@ from ledger.ids import owner_of
 from ledger.state import DecodedState
 
 NOTE: Final = "DocumentReference"
-
-
-def is_addendum(resource: Resource) -> bool:
-    """Returns whether a message has filed `resource` as the addendum or replacement of a note."""
-    if resource.get("resourceType") != NOTE:
-        return False
-    numbers = objects_at(resource, ("identifier",))
-    return any(str(number.get("system")).endswith(PARENT) for _, number in numbers)
 
 
 def addenda_of(

@@ -11,6 +11,7 @@ from gateway.core.errors import Erased
 from gateway.fhir.bundles import Entry
 from gateway.fhir.categories import parts_of
 from gateway.fhir.copies import (
+    DOCUMENT_TYPES,
     LINKED_TYPES,
     has_links,
     is_report_or_panel,
@@ -24,7 +25,7 @@ from gateway.fhir.references import relative
 from gateway.records.emergency_details import copy_of
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
-from gateway.repository.addenda import NOTE, is_addendum
+from gateway.repository.addenda import NOTE
 from gateway.repository.context import Context
 from gateway.repository.resources import still_cited
 from gateway.repository.stored_records import StoredRecords
@@ -35,14 +36,13 @@ from ledger.state import decoded
 
 
 def must_take_turns(entry: Entry) -> bool:
-    """Returns whether `entry` writes a copy of a record, or updates a record that may have copies
-    or be one. Such writes take turns, or one that arrives during a restriction would stay readable.
-    """
+    """Returns whether `entry` may write a copy of a record, or a record that has copies. Such
+    writes take turns, or one that arrives during a restriction would stay readable."""
     resource, request = entry.resource, entry.request
     if resource is None or request is None or request.type not in LINKED_TYPES:
         return False
     is_update = request.method == "PUT" and request.new_client_id is None
-    return is_update or has_links(resource) or is_addendum(resource)
+    return is_update or request.type in DOCUMENT_TYPES or has_links(resource)
 
 
 def owners_named(entries: Iterable[Entry], base: str) -> set[bytes]:

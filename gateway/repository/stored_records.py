@@ -5,7 +5,14 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from client.fhir_json import Value
-from gateway.fhir.copies import LINKED_TYPES, LINKS, has_label
+from gateway.fhir.copies import (
+    DOCUMENT_LINKS,
+    DOCUMENT_TYPES,
+    LINKED_TYPES,
+    LINKS,
+    DocumentName,
+    has_label,
+)
 from gateway.fhir.identity import record_id, to_record
 from gateway.fhir.outcome import problem
 from gateway.fhir.planning import Step
@@ -99,12 +106,15 @@ class StoredRecords:
             return set()
         index = self.store.record_index
         sources = index.entries(sorted(records))
-        notes = [(record, entry) for record, entry in sources.items() if entry.type == NOTE]
-        # A write may add an identifier to a note, or remove one.
-        for record in records:
-            if record in written and written[record].type == NOTE:
-                notes.append((record, extract(written[record].resource or {})))
+        # A write may add an identifier to a document, or remove one.
+        described = list(sources.items())
+        for record in written.keys() & records:
+            if written[record].type in DOCUMENT_TYPES:
+                described.append((record, extract(written[record].resource or {})))
+        notes = [(record, entry) for record, entry in described if entry.type == NOTE]
         found = set(addenda_of(self.store, self.state, notes))
+        for record, entry in described:
+            found.update(self._naming(entry, owner_of(record)))
         linked = {record for record, entry in sources.items() if entry.type in LINKED_TYPES}
         # In place of the references that did not fit, the index has their owners.
         for copy, entry in index.referring_to(*linked, *set(map(owner_of, linked))):
@@ -115,6 +125,25 @@ class StoredRecords:
                 if any(self.can_follow(copy, source) for source in named & linked):
                     found.add(copy)
         return found
+
+    def documents(self, name: DocumentName, owner: bytes) -> list[bytes]:
+        index = self.store.record_index
+        owners = person_of(self.state, owner).ids
+        return [record for named in owners for record in index.own_with_identifier(*name, named)]
+
+    def _naming(self, document: Entry, owner: bytes) -> Iterator[bytes]:
+        """Yields the documents that name a `document` of `owner` by one of its identifiers."""
+        index = self.store.record_index
+        for link in DOCUMENT_LINKS:
+            if link.type != document.type:
+                continue
+            owners = person_of(self.state, owner).ids
+            for system, value in document.tokens.get("identifier", ()):
+                candidates = index.own_with_token(link.type, link.parameter, value, owners)
+                for record, entry in index.entries(sorted(candidates)).items():
+                    named = (entry.identifiers | entry.tokens).get(link.parameter, ())
+                    if system and (system, value) in named:
+                        yield record
 
     def versions(self, records: Iterable[bytes]) -> Iterator[tuple[bytes, int]]:
         """Yields (record, version) for each unrestricted version of each of `records`."""

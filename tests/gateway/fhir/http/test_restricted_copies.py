@@ -268,3 +268,27 @@ async def test_result_that_is_updated_during_its_reports_restriction_follows_it(
         ]
         await asyncio.gather(*(writes if turn else reversed(writes)))
         assert readable(harness, result, report) == []
+
+
+@pytest.mark.parametrize("kind", [NOTE, "Composition"])
+async def test_addendum_may_name_its_document_by_identifier(harness: Harness, kind: str) -> None:
+    _, _, liz = await liz_of(harness)
+
+    def document(value: str, **more: Any) -> Any:
+        element = "masterIdentifier" if kind == NOTE else "identifier"
+        return about(kind, liz, **{element: {"system": "urn:notes", "value": value}}, **more)
+
+    def addendum(value: str, system: str = "urn:notes") -> Any:
+        number = {"system": system, "value": value}
+        target = (
+            {"target": {"identifier": number}} if kind == NOTE else {"targetIdentifier": number}
+        )
+        return about(kind, liz, relatesTo=[{"code": "appends", **target}])
+
+    first = await write(harness, addendum("1"))
+    together = await write(harness, addendum("1"), document("1", meta=R))
+    later = await write(harness, addendum("1"))
+    unrelated = await write(harness, addendum("1", "urn:other"), addendum("2", "urn:other"))
+    original, earlier = await write(harness, document("2"), addendum("2"))
+    await patch(harness, original, meta=R)
+    assert readable(harness, *first, *together, *later, earlier, *unrelated) == unrelated
