@@ -25,6 +25,7 @@ _CODECS: Final = {
     **_SINGLE_BYTE,
     "UTF8": UTF_8,
     "UNICODEUTF8": UTF_8,
+    "UNICODE": UTF_8,  # HL7's older name, which does not say how the characters are encoded.
     "UTF16": "utf-16",
     "UTF16BE": "utf-16-be",
     "UTF16LE": "utf-16-le",

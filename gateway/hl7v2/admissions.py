@@ -25,12 +25,14 @@ def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
     pid = group.header
     numbers = patient_numbers(builder.sender, pid, 3)
     prior = patient_numbers(builder.sender, group.first("MRG"), 1) if is_merge else {}
+    languages = builder.each(pid, 15, builder.to_concept)
     elements = {
         "identifier": [{"type": kind, **number._asdict()} for number, kind in numbers.items()],
         "gender": builder.code(pid, 8, codes.SEXES),
         "address": builder.each(pid, 11, datatypes.address),
         "telecom:home": builder.each(pid, 13, partial(datatypes.contact_point, use="home")),
         "telecom:work": builder.each(pid, 14, partial(datatypes.contact_point, use="work")),
+        "communication": [{"language": language} for language in languages],
         "maritalStatus": builder.concept(pid, 16),
         "multipleBirthInteger": builder.one(pid, 25, datatypes.ordinal),
     }
@@ -41,7 +43,7 @@ def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
     family, given = pid.field(5).component(1, 1), pid.value(5, 2)
     placeholders = map(str.casefold, builder.sender.placeholder_names)
     defaults: Element = {}
-    if family.casefold() in placeholders or pid.value(31).upper() == "Y":
+    if pid.value(31).upper() == "Y" or family.casefold() in placeholders:
         # An unidentified patient's placeholder details must not replace or contradict real ones.
         defaults["name"] = [{"text": f"{given} {family}".strip() or "Unidentified"}]
     else:
@@ -91,7 +93,10 @@ def add_admission(builder: Builder, message: Message) -> None:
     """Adds to `builder` the visit, allergies, diagnoses and observations of an admission, discharge
     or transfer (ADT) message."""
     trigger = message.trigger
-    visit = message.first("PV1").value(19) or message.first("PID").value(18)
+    visit = message.first("PV1").value(19)
+    # Reading an account that identifies nothing would keep it from being reported as unmapped.
+    if not visit and (trigger not in _WITHOUT_VISIT or message.all("DG1", "OBX")):
+        visit = message.first("PID").value(18)
     encounter = None
     if trigger not in _WITHOUT_VISIT and visit:
         encounter = _add_encounter(builder, message, visit)

@@ -7,7 +7,7 @@ from gateway.hl7v2.message import Message, Problem, Segment
 
 _PLACES_MAX: Final = 100
 _CLINICAL_FIELDS: Final[dict[str, tuple[int, ...]]] = {
-    **dict.fromkeys(("MSH", "SFT", "UAC", "EVN", "PID", "PD1", "MRG", "ARV"), ()),
+    **dict.fromkeys(("MSH", "SFT", "UAC", "EVN", "PD1", "MRG", "ARV"), ()),
     "AL1": (3, 4, 5),
     "DG1": (3, 4),
     "IAM": (3, 4, 5, 8, 9, 10, 12),
@@ -15,6 +15,8 @@ _CLINICAL_FIELDS: Final[dict[str, tuple[int, ...]]] = {
     "OBR": (4, 12, 13, 15, 31, 39, 44),
     "OBX": (3, 5, 6, 7, 8, 17, 18, 20),
     "ORC": (7, 16),
+    # PID-7 is skipped only if it is made up, and PID-30 only if PID-29 says the same.
+    "PID": tuple(position for position in range(2, 41) if position not in (7, 30)),
     "PRT": tuple(range(1, 25)),
     "PV1": (4, 8, 9, 10, 13, 14, 15, 17, 36, 37, 38),
     "PV2": (3, 4, 12, 40, 41, 42, 43, 44, 45),

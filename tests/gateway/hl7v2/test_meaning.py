@@ -17,6 +17,7 @@ from tests.gateway.hl7v2.feeds import LAB, Ward, adt, merge, message, open_ward,
 from tests.gateway.hl7v2.messages import (
     OBR,
     PDF,
+    PID,
     RESULT,
     TXA,
     Store,
@@ -294,6 +295,36 @@ def test_the_reply_says_that_an_earlier_lot_stays(
     sent = frame("ADT^A08", f"OBX|1|ST|30959-1^^LN||{value}||||||{status}")
     codes = [each.code for each in converted(sent).warnings if each.place == "OBX-11"]
     assert codes == ["hl7v2.left_out"] * is_warned
+
+
+def patient_with(**fields: str) -> bytes:
+    known = {"f3": "7^^^HOSP^MR", "f5": "Doe^Ann", "f7": "19800101"}
+    return frame("ADT^A31", pid=segment("PID", **known | fields))
+
+
+def test_a_language_is_stored_until_it_is_deleted() -> None:
+    assert converted(patient_with(f15="es^Spanish")).warnings == ()
+    store = Store(patient_with(f15="es^Spanish"), patient_with())
+    spanish = {"coding": [{"code": "es", "display": "Spanish"}], "text": "Spanish"}
+    assert store.one("Patient")["communication"] == [{"language": spanish}]
+    store.send(patient_with(f15='""'))
+    assert "communication" not in store.one("Patient")
+
+
+@pytest.mark.parametrize("position", [2, 4, 6, 9, 10, 12, *range(17, 25), 26, 27, 28, 32, 40])
+def test_a_dropped_field_of_a_patient_is_named(position: int) -> None:
+    (warning,) = converted(patient_with(**{f"f{position}": "X"})).warnings
+    assert (warning.code, f" PID-{position};" in warning.text) == ("hl7v2.unmapped", True)
+
+
+def test_fields_of_a_patient_that_are_used_are_not_named() -> None:
+    assert converted(patient_with(f1="1", f29="20240101", f30="Y", f31="Y")).warnings == ()
+    assert converted(frame("ADT^A01", pid=f"{PID}{'|' * 10}ACCOUNT")).warnings == ()
+
+
+def test_the_character_set_unicode_is_utf_8() -> None:
+    data = patient_with(f5="Müller^Jürgen").replace(b"|2.5", b"|2.5||||||UNICODE")
+    assert Store(data).one("Patient")["name"][0]["family"] == "Müller"
 
 
 CLINICAL = {
