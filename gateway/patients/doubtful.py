@@ -2,7 +2,8 @@
 
 That time lasts from their merge, or else from the proposal to separate them, until their numbers
 lead to different pseudonyms. Each version says whom its write named, so the list needs no table: a
-FHIR write has its subject, and an HL7 v2 message adds `NAMED_TAG`.
+FHIR write has its subject, and an HL7 v2 message adds `NAMED_TAG`. A message that only repeated a
+record made no version, but its source lists the record.
 """
 
 from collections import defaultdict
@@ -26,13 +27,13 @@ from gateway.patients.persons import Persons
 from gateway.records.emergency_details import original_of
 from gateway.records.permissions import Requester
 from gateway.records.reading import AuditedReader, Opened
-from gateway.records.sources import is_gone
+from gateway.records.sources import is_gone, sources_of
 from ledger import queries
 from ledger.access.task_queries import identity_changes
 from ledger.ids import owner_of
 from ledger.schema.identity_change import IdentityChangeEntry
 from ledger.schema.person import MOVED
-from ledger.schema.record import RECORD, RecordEntry
+from ledger.schema.record import RECORD, RecordEntry, SourceEntry
 from ledger.state import DecodedState
 
 _READ_AT_ONCE: Final = 128
@@ -56,6 +57,14 @@ class DoubtfulRecord(Record, frozen=True):
     type: str | None
     written_ms: int
     named: tuple[NamedPatient, ...]
+
+
+class _Repeat(NamedTuple):
+    """A message that stated a record without changing it. `current` is the record's version now."""
+
+    record: bytes
+    current: RecordEntry
+    source: SourceEntry
 
 
 class _Period(NamedTuple):
@@ -88,22 +97,34 @@ class Doubts:
     async def between(self, patient: bytes, other: bytes) -> list[DoubtfulRecord]:
         """Returns this organization's doubtful records under either pseudonym, oldest first.
         Raises `ReadError`."""
-        period = await self._chain.in_thread(partial(self._period, {patient, other}))
+        pair = {patient, other}
+        period = await self._chain.in_thread(partial(self._period, pair))
         if period is None:
             return []
-        versions = await self._chain.in_thread(partial(self._written, {patient, other}, period))
-        if not versions:
+        versions = await self._chain.in_thread(partial(self._written, pair, period))
+        repeats = await self._chain.in_thread(partial(self._repeats, pair, period, versions))
+        if not versions and not repeats:
             return []
         created = {record for record, entry in versions if entry.version == 1}
         await self._read_patients(period, created)
         types: dict[bytes, str] = {}
         named: defaultdict[bytes, set[bytes | None]] = defaultdict(set)
-        async for record, resource in self._read(versions):
+        by_transaction: defaultdict[bytes, set[bytes | None]] = defaultdict(set)
+        written_ms = {record: entry.timestamp_ms for record, entry in versions}
+        unchanged = {record: current for record, current, _ in repeats if record not in written_ms}
+        async for (record, entry), resource in self._read([*versions, *unchanged.items()]):
             if kind := resource.get("resourceType"):
                 types[record] = str(kind)
-            named[record].update(self._named_by(record, resource, period))
+            if record not in unchanged:
+                patients = set(self._named_by(record, resource, period))
+                named[record] |= patients
+                by_transaction[entry.transaction] |= patients
+        for record, _, source in repeats:
+            written_ms.setdefault(record, source.stored_ms)
+            if record in types:
+                # Only what else the message wrote can tell which number it had.
+                named[record] |= by_transaction[source.transactions[0]] or pair
         found = []
-        written_ms = {record: entry.timestamp_ms for record, entry in versions}
         for record, time_ms in written_ms.items():
             if record not in created:  # Its earlier versions were not in doubt.
                 named[record].add(owner_of(record))
@@ -150,6 +171,25 @@ class Doubts:
                         versions.append((record, entry))
         return versions
 
+    def _repeats(
+        self, pair: set[bytes], period: _Period, versions: Sequence[_Version]
+    ) -> list[_Repeat]:
+        """Returns what the messages from `period` state besides their `versions` and Patients."""
+        written = {(record, entry.transaction) for record, entry in versions}
+        repeats = []
+        with self._chain.snapshot() as state:
+            patients = {record for record, _ in self._patients(state, pair)}
+            for source in sources_of(state, [self._chain.owner], *pair).values():
+                if not period.start_ms <= source.stored_ms <= period.end_ms:
+                    continue
+                for record in sorted(set(source.records) - patients):
+                    if owner_of(record) not in pair or (record, source.transactions[0]) in written:
+                        continue
+                    current = RECORD.get(state, record)
+                    if current is not None and not is_gone(state, record):
+                        repeats.append(_Repeat(record, current, source))
+        return repeats
+
     async def _read_patients(self, period: _Period, created: set[bytes]) -> None:
         """Notes whose each Patient and number is. A Patient who was `created` during a merge is
         filed with the survivor, but describes whoever had that number before."""
@@ -162,7 +202,7 @@ class Doubts:
             with self._chain.snapshot() as state:
                 return sorted(self._patients(state, owners), key=lambda row: row[0] in created)
 
-        async for record, resource in self._read(await self._chain.in_thread(created_last)):
+        async for (record, _), resource in self._read(await self._chain.in_thread(created_last)):
             person = demographics_of(resource, 0)
             if person is None:
                 continue
@@ -199,8 +239,8 @@ class Doubts:
         numbers = (number for number, holder in self._holders.items() if holder == patient)
         return NamedPatient(patient, tuple(sorted(numbers)))
 
-    async def _read(self, versions: Sequence[_Version]) -> AsyncIterator[tuple[bytes, Resource]]:
-        """Yields each record with its resource, unless it is too large or may not be read."""
+    async def _read(self, versions: Sequence[_Version]) -> AsyncIterator[tuple[_Version, Resource]]:
+        """Yields each version with its resource, unless it is too large or may not be read."""
         start = 0
         while start < len(versions):
             entries = [entry for _, entry in versions[start : start + _READ_AT_ONCE]]
@@ -210,7 +250,7 @@ class Doubts:
             for outcome in await self._reader.versions(self._requester, wanted):
                 if isinstance(outcome, Opened):
                     resource = await self._chain.in_thread(partial(resource_in, outcome.content))
-                    yield outcome.record, resource
+                    yield (outcome.record, outcome.entry), resource
                 elif not isinstance(outcome, Denied | TooLarge):
                     raise outcome
 

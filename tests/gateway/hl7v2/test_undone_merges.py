@@ -83,6 +83,33 @@ async def test_undone_merge_lists_what_each_number_got_and_staff_move_it(ward: W
     assert result["valueString"] == "O POS"
 
 
+PENICILLIN, PNEUMONIA = "AL1|1|DA|PEN^Penicillin", "DG1|1||J18^Pneumonia^I10"
+
+
+@pytest.mark.parametrize(
+    ("before", "during", "expected"),
+    [
+        ([adt("A28", 0, EVE, "", PENICILLIN)], [(UNIDENTIFIED,)], "802 803"),
+        ([adt("A28", 0, EVE, "", PENICILLIN)], [(UNIDENTIFIED, PNEUMONIA)], "802 803"),
+        ([], [(UNIDENTIFIED,), (EVE,)], "802 803"),
+        ([], [(UNIDENTIFIED,), (UNIDENTIFIED, PNEUMONIA)], "803"),
+    ],
+)
+async def test_a_record_that_a_message_only_repeated_is_listed(
+    ward: Ward, before: list[bytes], during: list[tuple[str, ...]], expected: str
+) -> None:
+    await ward.accept(*before)
+    eve, stranger = await merge_wrongly(ward)
+    for minute, (person, *segments) in enumerate(during, 4):
+        await ward.accept(adt("A31", minute, person, "", PENICILLIN, *segments))
+    await separate(ward, eve, stranger)
+    (allergy,) = await ward.stored("AllergyIntolerance")
+    listed = await doubtful(ward, eve, stranger)
+    (repeated,) = (record for record in listed if record["type"] != "Condition")
+    assert (repeated["record"], repeated["type"]) == (allergy["id"], "AllergyIntolerance")
+    assert numbers(repeated) == expected
+
+
 async def test_fhir_writes_are_listed_under_the_patient_that_they_named(ward: Ward) -> None:
     eve, stranger = await merge_wrongly(ward)
     by_number = {"identifier": {"system": MRN, "value": "803"}}
