@@ -1,4 +1,4 @@
-"""The endpoints and Flags of the inbox, which lists the writes that a gateway did not store."""
+"""The endpoints of the inbox, which lists the writes that were not stored or need a check."""
 
 from collections.abc import Iterator
 from typing import Final, Literal
@@ -12,10 +12,21 @@ from ledger.schema.record import RecordEntry
 
 Format = Literal["hl7v2", "fhir", "epcis", "unknown"]
 Content = Literal["kept", "expired", "erased", "missing"]
+STORED_CODES: Final = frozenset(
+    {
+        "hl7v2.details_changed",
+        "hl7v2.kept_both",
+        "hl7v2.not_applied",
+        "hl7v2.other_family_name",
+        "hl7v2.refutation_undone",
+        "hl7v2.visit_resumed",
+    }
+)
+"""The codes of entries whose message was stored, but needs a check. A retry leaves them open."""
 
 
 class InboxEntry(Redacted, frozen=True):
-    """A write that was not stored, or not all of it. `code` says why.
+    """A write that was not stored, or that was stored and needs a check. `code` says why.
 
     `sender` is the name of an HL7 v2 sender, or else the caller's principal ID. Only an entry whose
     `content` is `kept` can be opened or retried. Content is `missing` if it was never kept, or was
@@ -69,7 +80,8 @@ class Retry(Redacted, frozen=True):
 
 class Retried(Redacted, frozen=True):
     """The outcome of a retry. If the entry `is_closed`, the whole message is stored. Otherwise,
-    `code` says why it stays in the inbox. `warnings` has the codes of any warnings."""
+    `code` says why it stays in the inbox. `warnings` has the codes of any warnings. If one of them
+    is in `STORED_CODES`, a new entry asks for a check of the stored message."""
 
     is_closed: bool
     code: str

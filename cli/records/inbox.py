@@ -1,4 +1,4 @@
-"""`medlock inbox`: lists, opens, retries and dismisses the writes that a gateway did not store."""
+"""`medlock inbox`: settles the writes that a gateway did not store, or that need a check."""
 
 import click
 
@@ -6,7 +6,7 @@ from chain.document import to_document
 from cli.arguments import PRINCIPAL_ID, hex_id
 from cli.output import format_time, lines, print_document, print_list, table
 from cli.session import Session, member_command, personal_command
-from client.inbox import Details, OpenedEntry
+from client.inbox import STORED_CODES, Details, OpenedEntry
 from client.supply.recall_records import MESSAGE_ID_BYTES
 from node.operator.errors import Exit
 
@@ -36,7 +36,7 @@ async def list_command(session: Session) -> None:
 @click.argument("entry", type=_ENTRY_ID)
 @personal_command
 async def show(session: Session, entry: bytes) -> None:
-    """Show what an entry contains, and why it was not stored.
+    """Show what an entry contains, and why it was not stored or needs a check.
 
     Requires a clinician of this hospital. The read is logged for each patient that the entry names.
     With --json, `data` has the exact bytes in Base64.
@@ -61,9 +61,13 @@ async def retry(session: Session, entry: bytes, patient: bytes | None) -> Exit:
     retried = await session.api.retry_inbox_entry(entry, patient=patient)
     if not retried.is_closed:
         text = f"the message stays in the inbox ({retried.code}); `medlock inbox show` says why"
+        if retried.code in STORED_CODES:
+            text += "\nit is already stored, so check the record and then dismiss the entry"
         print_document(to_document(retried), text)
         return Exit.CHECK_FAILED
     warnings = [f"warning: {code}" for code in retried.warnings]
+    if STORED_CODES.intersection(retried.warnings):
+        warnings.append("it needs a check, so `medlock inbox list` has a new entry for it")
     print_document(to_document(retried), "\n".join(["stored the message", *warnings]))
     return Exit.OK
 
@@ -75,7 +79,8 @@ async def dismiss(session: Session, entries: tuple[bytes, ...]) -> None:
     """Remove entries from the inbox, so that charts and recalls no longer warn of them.
 
     ENTRIES are IDs that `medlock inbox list` or `medlock supply recall patients` prints. Dismiss an
-    entry only if its correction has been stored, or if nobody needs what it says.
+    entry only if its correction has been stored, if you have checked a stored message against the
+    record, or if nobody needs what it says.
     """
     dismissed = []
     for entry in dict.fromkeys(entries):
@@ -88,12 +93,14 @@ inbox.add_command(dismiss)
 
 
 def _summary(opened: OpenedEntry) -> str:
+    is_stored = opened.entry.code in STORED_CODES
     return lines(
         {
             "received": format_time(opened.entry.time_ms),
             "sender": opened.entry.sender,
             "label": opened.label,
             "code": opened.entry.code,
+            "state": "stored, but it needs a check" if is_stored else "not stored",
             "error": opened.error,
         }
     )

@@ -94,7 +94,7 @@ class Comparison:
         self._sender = filing.sender
         self._conversion = filing.conversion
         self._person = filing.person
-        self._is_repeat = False
+        self.is_repeat = False
         self._former: list[Demographics] = []
         self._state = decoded(self._store.chain.state)
         self._found: _Found | None = None
@@ -111,6 +111,7 @@ class Comparison:
         of those and whether one was erased."""
         self._with_neighbors: set[str] = set()
         self._replaced_lines: Mapping[str, set[bytes]] = {}
+        self._kept_lines: Mapping[str, set[bytes]] = {}
         self._latest: list[Converted] = []
         self._histories: Mapping[bytes, Sequence[Statement]] | None = None
         """The statements that made the records for which the message is too old, once read."""
@@ -121,7 +122,7 @@ class Comparison:
             return await self._compare()
         except Rejected, AnotherPerson, FhirProblem, ReadError:
             # A repeat is compared only to restore its event times, so errors do not matter.
-            if not self._is_repeat:
+            if not self.is_repeat:
                 raise
             return Transaction(self._context, ())
 
@@ -142,7 +143,7 @@ class Comparison:
 
     async def _compare(self) -> Transaction:
         def begin() -> _Found:
-            self._is_repeat = self._filing.intake.history.has(self._filing.digest)
+            self.is_repeat = self._filing.intake.history.has(self._filing.digest)
             return self._look_up(may_move=True)
 
         try:
@@ -152,7 +153,7 @@ class Comparison:
             self._found = await self._querying(self._look_up)
         known, other, records, erased = self._found
         if erased:
-            if not self._is_repeat:
+            if not self.is_repeat:
                 self.warnings.append(ERASED)
             if self._person.patient.placeholder in erased:
                 return Transaction(self._context, ())
@@ -164,7 +165,7 @@ class Comparison:
             histories = Histories(self._store, self._state, self._filing)
             self._histories = await histories.of(too_old.records)
             transaction = await self._querying(partial(self._changes, known))
-        if known is not None and other is not None and not self._is_repeat:
+        if known is not None and other is not None and not self.is_repeat:
             await self._merge(owner_of(other.record), owner_of(known.record))
         return transaction
 
@@ -194,7 +195,7 @@ class Comparison:
 
     def _changes(self, known: Known | None) -> Transaction:
         entries, self._latest = self._entries(known)
-        if self._is_repeat:
+        if self.is_repeat:
             return Transaction(self._context, ())
         added_beside_similar = self._with_neighbors - self._stored.keys()
         if added_beside_similar:
@@ -317,6 +318,7 @@ class Comparison:
                 matcher.check_unused(sent)
         self._with_neighbors = matcher.with_neighbors - erased
         self._replaced_lines = matcher.replaced_lines
+        self._kept_lines = matcher.kept_lines
         return records, erased
 
     def _note_original(self, addendum: Converted, original: bytes | None, care: ErasedCare) -> None:
@@ -427,6 +429,7 @@ class Comparison:
     def _find_omitted(self, known: Known | None) -> None:
         restricted = {sent.placeholder for sent in self._restricted_reports()}
         self._omissions.find(self._conversion.resources, known, restricted, self._replaced_lines)
+        self._omissions.add_kept_lines(self._kept_lines)
 
     def _entries(self, known: Known | None) -> tuple[list[Entry], list[Converted]]:
         """Returns (the FHIR bundle entries that store the message, those of its statements that no
@@ -434,9 +437,9 @@ class Comparison:
         targets = self._targets()
         writes, latest = self._patient_writes(known)
         update = RecordUpdate(targets, self._edits.overrule)
-        update.apply(self._statements(), self._omissions.members)
+        update.apply(self._statements(), self._omissions.members, self._omissions.kept_lines)
         writes |= update.writes
-        if not self._is_repeat:
+        if not self.is_repeat:
             self.warnings += update.warnings
         # Even a late message can restrict records, so that message order does not decide access.
         reports = self._restricted_reports()
@@ -471,7 +474,7 @@ class Comparison:
         outdated: dict[bytes, Outdated] = {}
         for sent in self._conversion.resources:
             name = sent.placeholder
-            for member in self._omissions.members.get(name, ()):
+            for member in self._omissions.omitted_by(name):
                 omitted = self._before(replace(sent, placeholder=member, changes={}))
                 if omitted:
                     targets[member] = Target(omitted)
@@ -479,12 +482,12 @@ class Comparison:
             if before is None:
                 continue
             stored = self._stored[name]
-            targets[name] = Target(before, self._history_of(stored.record))
+            targets[name] = Target(before, self._history_of(stored.record), stored.is_edit)
             # The doses of a merged patient were divided by what their other records had then.
             is_divided = sent.fact.doses and self._duplicates
             if not is_newest(sent, before) and not is_divided:
                 outdated[stored.record] = Outdated(stored.version, stored.resource, sent)
-        if outdated and self._histories is None and not self._is_repeat:
+        if outdated and self._histories is None and not self.is_repeat:
             raise _TooOld(outdated)
         return targets
 

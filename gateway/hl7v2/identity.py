@@ -44,7 +44,8 @@ def another_person(elements: Sequence[str]) -> Rejected:
     """Returns the error for a message whose patient details conflict with a stored Patient.
     `elements` names the conflicting details, such as `birthDate`."""
     text = f"the message and a known patient conflict in {', '.join(elements) or 'their details'}; "
-    text += "check the patient number, or have staff correct the Patient and send the message again"
+    text += "check the patient number, or correct the Patient (with an A08 or A31, or by staff) "
+    text += "and send the message again"
     field = next((_FIELDS[element] for element in elements if element in _FIELDS), 3)
     return Rejected(Problem(CONTRADICTED, text, "PID", field))
 

@@ -51,8 +51,15 @@ def implied(holder: Converted, name: str, member: Resource) -> Converted | None:
         changes = _by_visit(holder, member)
     else:
         changes = _by_allergy_list(holder, member)
-    if not changes:
-        return None
+    return _statement(holder, name, member, changes) if changes else None
+
+
+def omitted_line(text: Converted, name: str, line: Resource) -> Converted:
+    """Returns the note for a `line` that `text` omits, and may or may not replace."""
+    return _statement(text, name, line, _not_listed("this report's texts"))
+
+
+def _statement(holder: Converted, name: str, member: Resource, changes: Resource) -> Converted:
     return replace(
         holder,
         type=str(member["resourceType"]),

@@ -21,6 +21,7 @@ from gateway.fhir.search.extract import Extractor
 from gateway.fhir.search.text import fold_code
 from gateway.hl7v2.identity import Known, is_own, own_records, pseudonyms
 from gateway.hl7v2.message import Problem, Rejected
+from gateway.hl7v2.report_text import is_section
 from gateway.hl7v2.resources import (
     CORRECTED,
     LISTED_MAX,
@@ -50,8 +51,7 @@ OTHER_DRUG: Final = Problem(
 OTHER_TEXT: Final = Problem(
     UNCLEAR.code,
     "the stored report has other text, which the message may or may not replace; send all of it "
-    "from its first line, without OBX-4 if that only numbers the lines, or have staff cancel the "
-    "results that it replaces",
+    "from its first line, or have staff cancel the results that it replaces",
 )
 CORRECTED_SINCE: Final = Problem(
     UNCLEAR.code,
@@ -73,12 +73,15 @@ KEPT_DOSE: Final = Problem(
     "a dose of this vaccine on this day stays on record as given; to correct it, send U or D in "
     "RXA-21 with its order number (ORC-3) or lot",
 )
+KEPT_TEXT: Final = Problem(
+    KEPT_BOTH.code,
+    "the report's latest message omits earlier text, which was kept with a note; if that text no "
+    "longer holds, withdraw it",
+)
 _RESULTS: Final = ("Observation", "DiagnosticReport")
 _WITHDRAWN: Final = frozenset({"cancelled", "entered-in-error"})
 _CORRECTIONS: Final = frozenset(CORRECTED) - {"cancelled"}
 _TYPED_VALUES: Final = ("value-concept", "value-date", "value-quantity")
-_NARRATIVE_SUFFIXES: Final = ("&gdt", "&imp")
-"""How the codes of a description and an impression end, in the index's lowercase."""
 _CODES: Final = {"Immunization": "vaccine-code", "DocumentReference": "type"}
 """The search parameter that says what a resource is about, if it is not `code`."""
 _Entries = dict[bytes, Entry]
@@ -97,8 +100,8 @@ class Matcher:
         """The URNs of the orders and amendments that resemble a stored record without its key."""
         self.replaced_lines: dict[str, set[bytes]] = {}
         """The further results that hold the earlier version of a text, by the text's URN."""
-        self._sections_left: set[bytes] = set()
-        """The stored descriptions and impressions beside one that the message replaces."""
+        self.kept_lines: dict[str, set[bytes]] = {}
+        """The results that a text omits, and may or may not replace, by the text's URN."""
         self._with = cache(self._with_token)
         self._known_entries: dict[bytes, Entry | None] = {}
 
@@ -110,7 +113,7 @@ class Matcher:
         last_of_their_kind = self._find_by_key(resources)
         self._find_without_key(resources)
         self._find_in_reports(resources)
-        self._check_sections()
+        self._narrow_kept_lines()
         for sent in last_of_their_kind:
             self._check_last(sent)
         self._adopt_allergies(resources)
@@ -171,12 +174,11 @@ class Matcher:
         if following:
             raise Rejected(UNCLEAR)
 
-    def _check_sections(self) -> None:
-        """Raises `Rejected` if the message changes a report's narrative, but omits a section of it.
-        An impression of the old description must neither stay nor be canceled on a guess."""
+    def _narrow_kept_lines(self) -> None:
+        """Leaves out the lines that another text of the message has turned out to replace."""
         replaced = set(self._found.values()).union(*self.replaced_lines.values())
-        if self._sections_left - replaced:
-            raise Rejected(OTHER_TEXT)
+        remaining = {text: lines - replaced for text, lines in self.kept_lines.items()}
+        self.kept_lines = {text: lines for text, lines in remaining.items() if lines}
 
     def _find_in_reports(self, resources: Sequence[Converted]) -> None:
         """Compares the results of each stored report with those that the message omits."""
@@ -226,8 +228,8 @@ class Matcher:
         if sent.fact.text != "whole":
             lines &= self._with(sent.type, sent.fact.series)
         is_change = name in self._found or sent.fact.amends
-        if sent.fact.text == "part" and is_change and texts.keys() - lines:
-            raise Rejected(OTHER_TEXT)
+        if sent.fact.text == "part" and is_change:
+            self.kept_lines[name] = texts.keys() - lines
         if len({_time(texts[line]) for line in lines}) > 1:
             raise Rejected(OTHER_TEXT)
         if not all(is_own(self._store, line) for line in lines):
@@ -240,7 +242,9 @@ class Matcher:
             return others
         others = _current(others)
         if _is_section(self._extractor.entry(sent.resource)):
-            self._sections_left |= {record for record in others if _is_section(others[record])}
+            # An impression of the old description must not be canceled on a guess.
+            sections = {record for record in others if _is_section(others[record])}
+            self.kept_lines.setdefault(name, set()).update(sections)
         return others
 
     def _at_other_time(self, sent: Converted, stored: set[bytes], omitted: _Entries) -> _Entries:
@@ -451,7 +455,7 @@ def _current(results: _Entries) -> _Entries:
 
 
 def _is_section(result: Entry) -> bool:
-    return any(code.endswith(_NARRATIVE_SUFFIXES) for _, code in _codes(result))
+    return any(is_section(code) for _, code in _codes(result))
 
 
 def _references(sent: Converted, element: str) -> set[str]:

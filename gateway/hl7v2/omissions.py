@@ -29,6 +29,8 @@ class Omissions:
         self._state, self._stored = state, stored
         self.members: defaultdict[str, list[str]] = defaultdict(list)
         """The references of the omitted records, by the temporary URN of what holds them."""
+        self.kept_lines: dict[str, list[str]] = {}
+        """The references of the lines that a text may or may not replace, by its temporary URN."""
         self.records: dict[str, bytes] = {}
         """The IDs of the omitted records, by reference."""
 
@@ -62,6 +64,17 @@ class Omissions:
         if known is not None and allergies:
             listed = next((sent for sent in allergies if sent.fact.is_whole_list), allergies[0])
             self._add(listed, listed.type, self._readable(identity.allergies(self._store, known)))
+
+    def add_kept_lines(self, kept_lines: Mapping[str, set[bytes]]) -> None:
+        """Adds the `Matcher`'s lines of that name. Blocking."""
+        for text, lines in kept_lines.items():
+            records = {f"Observation/{record_id(line)}": line for line in self._readable(lines)}
+            self.kept_lines[text] = sorted(records)
+            self.records |= records
+
+    def omitted_by(self, name: str) -> list[str]:
+        """Returns the references of all records that the resource with this temporary URN omits."""
+        return [*self.members.get(name, ()), *self.kept_lines.get(name, ())]
 
     def _has_cancellation(self, visit: Converted) -> bool:
         return is_canceled(visit.changes) or is_canceled(self._stored[visit.placeholder].resource)

@@ -15,6 +15,7 @@ from gateway.hl7v2.arrival import Arrival
 from gateway.hl7v2.identity import Known, another_person, details
 from gateway.hl7v2.message import Problem, Rejected
 from gateway.hl7v2.resources import Converted, Person, apply, is_older, stamped
+from gateway.patients.given_names import Fit, fit
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
@@ -35,6 +36,15 @@ FORMER_DETAILS: Final = Problem(
     "the sending system",
     "PID",
 )
+DETAILS_CHANGED: Final = Problem(
+    "hl7v2.details_changed",
+    "the message has another given name or birth date than the Patient had; compare the Patient's "
+    "versions, and check that the message is not about a twin or another person",
+    "PID",
+)
+_UPDATES: Final = ("ADT^A08", "ADT^A31")
+"""The events that may replace one of `_LASTING_DETAILS`."""
+_LASTING_DETAILS: Final = frozenset({"birthDate", "name.given"})
 
 
 class PatientUpdate(NamedTuple):
@@ -93,6 +103,9 @@ def update_patient(
         return PatientUpdate(patient, is_latest=is_master)
     stated, stored = structs.replace(details(pid.resource), numbers=()), details(before)
     differing = _differences(store, known, stated, stored)
+    # In a merge, the details may well be those of the other registration.
+    if not person.prior and store.known_patients.fits_another_better(known.record, stated):
+        raise another_person(differing or ("name.given",))
     if differing and not _may_correct(arrival, known, before, differing):
         warning = _tolerated(store, arrival, known, former, differing)
         return PatientUpdate(None, is_latest=False, warnings=(warning,))
@@ -102,8 +115,11 @@ def update_patient(
     if known.is_retired:  # The number stays with the Patient that was merged into this one.
         pid = replace(pid, changes={**pid.changes, "identifier": []})
     update = _corrected(store, person, pid, before, is_overruled=is_overruled(pid))
-    _check_one_change(arrival, stored, changes(stored, details(update.patient or before)))
-    return update
+    changed = changes(stored, details(update.patient or before))
+    _check_one_change(arrival, stored, changed)
+    replaced = _replaced(arrival, stored, (*differing, *changed))
+    _check_may_replace(arrival, replaced)
+    return update._replace(warnings=(DETAILS_CHANGED,) if replaced else ())
 
 
 def _check_confirmed(store: ResourceStore, arrival: Arrival, known: Known | None) -> None:
@@ -140,9 +156,32 @@ def _may_correct(
         return False
     if len(differing) > 1 and is_older(pid, before):
         return False
+    if arrival.conversion.event not in _UPDATES and _replaced(arrival, details(before), differing):
+        return False
     if "name.given" in differing and _is_unnamed(arrival, details(pid.resource)):
         return _is_unnamed(arrival, details(before))  # A placeholder never replaces a name.
     return True
+
+
+def _replaced(arrival: Arrival, stored: Demographics, changed: Sequence[str]) -> list[str]:
+    """Returns the `_LASTING_DETAILS` that a message replaces, given the details that it has
+    `changed`. Naming a newborn replaces none."""
+    stated = details(arrival.person.patient.resource)
+    if stated.givens and _is_unnamed(arrival, stored) and not _is_unnamed(arrival, stated):
+        return []
+    replaced = set(_LASTING_DETAILS.intersection(changed))
+    given_names = fit(stated, stored)
+    if given_names is Fit.OTHER:
+        replaced.add("name.given")
+    elif given_names is Fit.EXACT:
+        replaced.discard("name.given")
+    return sorted(replaced)
+
+
+def _check_may_replace(arrival: Arrival, replaced: Sequence[str]) -> None:
+    """Rejects an admission or any other event with another person's details, such as a twin's."""
+    if replaced and arrival.conversion.event not in _UPDATES:
+        raise another_person(replaced)
 
 
 def _check_one_change(arrival: Arrival, stored: Demographics, changed: Sequence[str]) -> None:
@@ -163,9 +202,9 @@ def _tolerated(
 ) -> Problem:
     """Returns the warning for a message that is filed despite its `differing` details, or raises
     `Rejected`."""
-    if differing == ("name",):
-        return OTHER_FAMILY_NAME
     stated = details(arrival.person.patient.resource)
+    if store.known_patients.fits_another(owner_of(known.record), stated):
+        raise another_person(differing)
     if "name.given" in differing:
         # A real name may have been corrected because it was a twin's, and twins' placeholders
         # differ only at the end.
@@ -173,11 +212,11 @@ def _tolerated(
             raise another_person(differing)
         former = [earlier for earlier in former if earlier.givens == stated.givens]
     complete = [earlier for earlier in former if all(map(earlier.values, differing))]
-    if all(contradictions(stated, earlier) for earlier in complete):
-        raise another_person(differing)
-    if store.known_patients.fits_another(owner_of(known.record), stated):
-        raise another_person(differing)
-    return FORMER_DETAILS
+    if not all(contradictions(stated, earlier) for earlier in complete):
+        return FORMER_DETAILS
+    if differing == ("name",):
+        return OTHER_FAMILY_NAME
+    raise another_person(differing)
 
 
 def _corrected(

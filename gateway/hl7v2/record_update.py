@@ -5,12 +5,14 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from gateway.fhir import allergy_lists
+from gateway.fhir.current import NOT_CURRENT, statuses
 from gateway.fhir.names import Resource
 from gateway.hl7v2.doses import with_doses
-from gateway.hl7v2.implied import ENDED_DENIAL, HOLDERS, holds, implied, is_canceled
-from gateway.hl7v2.matching import KEPT_DOSE
+from gateway.hl7v2.implied import ENDED_DENIAL, HOLDERS, holds, implied, is_canceled, omitted_line
+from gateway.hl7v2.matching import KEPT_DOSE, KEPT_TEXT
 from gateway.hl7v2.message import Problem
 from gateway.hl7v2.replay import Statement, is_newest, is_older_by_time, replay, without_history
+from gateway.hl7v2.report_text import passage_of
 from gateway.hl7v2.resources import (
     Converted,
     apply,
@@ -31,16 +33,21 @@ VISIT_RESUMED: Final = Problem(
     "the visit went on after a cancellation, which has withdrawn its diagnoses and measurements; "
     "restore those that still hold",
 )
-FOR_INBOX: Final = (NOT_APPLIED, VISIT_RESUMED)
-"""The warnings that go to the inbox, and not to the sender, who can do nothing about them."""
+REFUTATION_UNDONE: Final = Problem(
+    "hl7v2.refutation_undone",
+    "the message has brought back an allergy or diagnosis that was refuted, or that staff had "
+    "ended; check whether it holds, and correct it in the sending system if not",
+)
 
 
 class Target(NamedTuple):
     """A stored resource, marked with the time of the latest event about it. `history` has the
-    statements that made it, if they are known and the message is too old to apply directly."""
+    statements that made it, if they are known and the message is too old to apply directly.
+    `is_edit` means that this version came from a FHIR update."""
 
     resource: Resource
     history: Sequence[Statement] = ()
+    is_edit: bool = False
 
 
 class RecordUpdate:
@@ -61,9 +68,15 @@ class RecordUpdate:
         """The statements, named or implied, that no later event has followed."""
         self.warnings: list[Problem] = []
 
-    def apply(self, sent: Sequence[Statement], omitted: Mapping[str, Collection[str]]) -> None:
+    def apply(
+        self,
+        sent: Sequence[Statement],
+        omitted: Mapping[str, Collection[str]],
+        kept_lines: Mapping[str, Collection[str]],
+    ) -> None:
         """Applies the statements of the message. `omitted` has the references of the stored members
-        that it does not name, by the temporary URN of their visit, report or listed allergy."""
+        that it does not name, by the temporary URN of their visit, report or listed allergy.
+        `kept_lines` has those of the results that a text may or may not replace."""
         for statement in sent:
             self._apply(statement)
         for holder in sent:
@@ -72,6 +85,10 @@ class RecordUpdate:
                 self._apply_to_members(holder, sent, members)
                 self._check_resumed(holder.converted, members)
         self._end_denials(sent)
+        self._note_lines([statement.converted for statement in sent], kept_lines)
+        for name, after in self.writes.items():
+            if name in self._targets and _undoes_refutation(self._targets[name], after):
+                self._warn(REFUTATION_UNDONE)
 
     def _apply(self, statement: Statement) -> None:
         converted = statement.converted
@@ -146,6 +163,30 @@ class RecordUpdate:
         if had_cancellation and any(is_withdrawn(self._current(member)) for member in members):
             self._warn(VISIT_RESUMED)
 
+    def _note_lines(
+        self, sent: Sequence[Converted], kept_lines: Mapping[str, Collection[str]]
+    ) -> None:
+        """Marks the lines of a text that its latest version omits, whichever arrived first."""
+        outdated: set[bytes | None] = set()
+        for text in sent:
+            target = self._targets.get(text.placeholder, Target({}))
+            if text.fact.text in ("whole", "part") and is_older(text, target.resource):
+                outdated.add(passage_of(text))
+            elif text.placeholder in kept_lines:
+                self._note_omitted(text, kept_lines[text.placeholder])
+        outdated.discard(None)
+        for line in sent:
+            if outdated and line.placeholder not in self._targets and passage_of(line) in outdated:
+                self._note_omitted(line, [line.placeholder])
+
+    def _note_omitted(self, text: Converted, names: Collection[str]) -> None:
+        self._warn(KEPT_TEXT)
+        for name in names:
+            line = self._current(name)
+            note = omitted_line(text, name, line) if line else None
+            if note is not None and not self._is_overruled(note, {}):
+                self._write(name, apply(note, line, {}).get(name, line))
+
     def _imply(self, holder: Statement, member: str) -> list[Converted]:
         """Applies and returns what `holder` says about `member`, if anything."""
         resource = self._current(member)
@@ -179,3 +220,14 @@ class RecordUpdate:
             self.writes.pop(name, None)
         else:
             self.writes[name] = resource
+
+
+def _undoes_refutation(target: Target, after: Resource) -> bool:
+    """Returns whether `after` brings back an allergy or diagnosis that was refuted, or that staff
+    have ended. A sender may report again what it has ended itself."""
+    if after["resourceType"] not in ("AllergyIntolerance", "Condition"):
+        return False
+    old, new = statuses(target.resource), statuses(after)
+    if "refuted" in old:
+        return new.isdisjoint({"refuted", "entered-in-error"})
+    return target.is_edit and not old.isdisjoint(NOT_CURRENT) and new.isdisjoint(NOT_CURRENT)

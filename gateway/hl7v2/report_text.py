@@ -6,17 +6,20 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
+from client.bundle import objects_at
+from client.fhir_json import canonical
 from gateway.hl7v2 import codes
 from gateway.hl7v2.datatypes import identity
 from gateway.hl7v2.devices import goods_part
 from gateway.hl7v2.message import Message, Segment
-from gateway.hl7v2.resources import CORRECTED, PENDING
+from gateway.hl7v2.resources import CORRECTED, PENDING, Converted
 
 LINES: Final = ("TX", "FT")
 """The data types of a text that can have several lines."""
 _FIRST_SUB_IDS: Final = ("", "0", "1")
 _SECTIONS: Final = ("GDT", "IMP", "ADT")
 """The suffixes of a code (OBX-3) for a description, an impression and an addendum."""
+_NARRATIVE_SUFFIXES: Final = ("&GDT", "&IMP")
 _WITHOUT_RESULT: Final = ("cancelled", "entered-in-error")
 Style: TypeAlias = Literal["prose", "specimens", "organisms", "values"] | None
 """What a department writes, if that is known."""
@@ -89,6 +92,22 @@ def stable_sub_id(obx: Segment, extent: _Extent) -> str:
     if extent == "whole" and obx.value(4) not in _FIRST_SUB_IDS:
         return "1"
     return obx.value(4)
+
+
+def is_section(code: str) -> bool:
+    """Returns whether a result with this code is the description or impression of a narrative."""
+    return code.upper().endswith(_NARRATIVE_SUFFIXES)
+
+
+def passage_of(result: Converted) -> bytes | None:
+    """Returns what the results of one message share if they may be parts of one text: their report,
+    their time, and their code unless they are sections. Returns None for any other result."""
+    codings = objects_at(result.changes, ("code.coding",))
+    is_narrative = any(is_section(str(coding.get("code"))) for _, coding in codings)
+    if not result.fact.text or (result.fact.text == "whole" and not is_narrative):
+        return None
+    code = None if is_narrative else result.changes.get("code")
+    return canonical([result.fact.report, result.changes.get("effectiveDateTime"), code])
 
 
 def line_with_status(result: Message) -> Segment:

@@ -23,7 +23,7 @@ NO_CONTENT: Final[list[Value]] = [{"attachment": {"title": "The content was not 
 ADDENDUM: Final = "addendum-"
 """The `id` prefix of a DocumentReference's content item that an addendum added to the document."""
 NOT_LISTED: Final = "not-listed"
-"""The `id` of the note on an allergy or diagnosis that its sender's latest list omits."""
+"""The `id` of the note on an allergy, diagnosis or text that its sender's latest list omits."""
 SERIES: Final = ":series"
 """The suffix of the identifier system for `Fact.series`."""
 LISTED_MAX: Final = 50

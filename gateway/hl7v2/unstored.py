@@ -1,6 +1,7 @@
-"""Describes an HL7 v2 message that was not stored, for the inbox."""
+"""Describes an HL7 v2 message that was not stored or needs a check, for the inbox."""
 
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Final
@@ -31,8 +32,10 @@ _SEGMENT_BYTES_MAX: Final = 4_096
 """These limit the work for a frame with a whole batch. The numbers come early in a segment."""
 
 
-def rejection_of(sender: Sender, data: bytes, problem: Problem) -> Rejection:
-    """Returns the entry for the message `data`, which need not be well formed. Blocking."""
+def rejection_of(sender: Sender, data: bytes, problems: Sequence[Problem]) -> Rejection:
+    """Returns the entry for the message `data`, which need not be well formed. It has the code of
+    the first of `problems`, and explains them all. Blocking."""
+    code, error = problems[0].code, ". ".join(map(str, problems))
     header = read_header(data)
     charset = header.value(18) or sender.charset
     names, written = set[str](), list[Details]()
@@ -43,11 +46,11 @@ def rejection_of(sender: Sender, data: bytes, problem: Problem) -> Rejection:
         names.update(number_name(format_number(*number)) for number in numbers)
         if segment.name == "PID":
             written.append(_details(segment, tuple(number.value for number in numbers)))
-    if problem.code == UNCLEAR.code:
+    if code == UNCLEAR.code:
         names |= order_names(convert(parse(data, sender.charset), sender))
-    content = Content(data, charset, str(problem), names=tuple(names), written=tuple(written))
+    content = Content(data, charset, error, names=tuple(names), written=tuple(written))
     label, is_shared = header.value(10)[:CONTROL_ID_MAX], _is_unrestricted(sender, data)
-    return Rejection("hl7v2", sender.name, label, problem.code, content, is_shared=is_shared)
+    return Rejection("hl7v2", sender.name, label, code, content, is_shared=is_shared)
 
 
 def _is_unrestricted(sender: Sender, data: bytes) -> bool:

@@ -25,6 +25,7 @@ from gateway.fhir.demographics import (
     losses,
     says_less,
 )
+from gateway.patients.given_names import Fit, fit
 from gateway.patients.persons import Correction, PatientEntry, Persons
 from ledger.identity.links import person_of
 from ledger.identity.persons import are_separated, survivor
@@ -141,10 +142,26 @@ class KnownPatients:
 
     def fits_another(self, patient: bytes, person: Demographics) -> bool:
         """Returns whether a known patient other than `patient` has the details of `person`."""
-        state = self._state()
+        return any(self._others_who_fit(self._state(), patient, person))
+
+    def fits_another_better(self, record: bytes, person: Demographics) -> bool:
+        """Returns whether the details of `person` fit another known patient, whose given names are
+        closer to them than those of the Patient `record` are. A name that is missing is neither."""
+        state, patient = self._state(), owner_of(record)
+        own = [fit(person, known) for known in self._details(state, patient) if known.givens]
+        if not person.givens or not own or Fit.EXACT in own:
+            return False
+        others = self._others_who_fit(state, patient, person)
+        return any(known.givens and fit(person, known) > max(own) for known in others)
+
+    def _others_who_fit(
+        self, state: DecodedState, patient: bytes, person: Demographics
+    ) -> Iterator[Demographics]:
         alike = {survivor(state, owner) for owner in self._persons.patients_like(person)}
-        alike.discard(survivor(state, patient))
-        return any(not contradictions(person, *self._details(state, other)) for other in alike)
+        for other in alike - {survivor(state, patient)}:
+            details = self._details(state, other)
+            if not contradictions(person, *details):
+                yield from details
 
     def records_of(self, person: Demographics) -> list[bytes]:
         """Returns the IDs of the Patient records of the known patient who matches `person`.

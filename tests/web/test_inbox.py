@@ -12,7 +12,7 @@ from tests.web.harness import ROOT, Consortium, Devices
 from tests.web.patients import go, press, shows
 
 SAMPLES = ROOT / "configs" / "samples" / "inbox"
-WARNING = "Something that another system sent about this patient was not stored"
+WARNING = "Something that another system sent about this patient needs a check"
 MARKUP = "<img src=x onerror=alert(1)>"
 
 
@@ -74,6 +74,28 @@ def test_bobs_result_is_one_retry_away_from_roberts_record(
     check(page)
     go(page, "Open the record")
     shows(page, "Robert Ames", "Potassium", "6.9")
+    expect(main).not_to_contain_text(WARNING)
+
+
+def test_a_stored_message_is_checked_and_not_retried(
+    devices: Devices, consortium: Consortium, doctor: str
+) -> None:
+    feed = Feed(consortium)
+    assert [feed.send("robert"), feed.send("bob", "Cole^Robert")] == ["AA", "AA"]
+    page = open_record(devices, doctor, feed)
+    main = page.get_by_role("main")
+    shows(page, WARNING, "Potassium")
+    go(page, "Open the message in the inbox")
+    shows(page, "It was stored, but it has a family name that the record does not know.")
+    expect(main).not_to_contain_text("Retry the message")
+    page.get_by_text("Dismiss this message").click()
+    shows(page, "What it stored stays in the record")
+    page.get_by_label("I have checked the record").check()
+    check(page)
+    press(page, "Dismiss")
+    shows(page, "The message was dismissed.")
+    go(page, "Open the record")
+    shows(page, "Robert Ames", "Potassium")
     expect(main).not_to_contain_text(WARNING)
 
 

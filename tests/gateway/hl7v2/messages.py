@@ -63,7 +63,7 @@ class Store:
             for name in self.marked.keys() & {said.placeholder for said in stated}
         }
         update = RecordUpdate(targets, lambda *_: False)
-        update.apply(statements, {})
+        update.apply(statements, {}, {})
         for resource in update.writes.values():
             assert validate(resource) is None
         self.resources |= update.writes

@@ -1,6 +1,5 @@
 """What the gateway does not store goes to the inbox, and the patient's chart says so."""
 
-import json
 import logging
 from base64 import b64decode
 from collections.abc import AsyncIterator
@@ -12,7 +11,6 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
-from client.inbox import INBOX
 from gateway.hl7v2.intake import WAITING_RETRIED_MAX
 from gateway.index import inbox
 from ledger.ids import restricted_category
@@ -31,7 +29,8 @@ from tests.gateway.hl7v2.feeds import (
     pid,
     with_keys,
 )
-from tests.gateway.http.harness import Reply, patient, served, transaction
+from tests.gateway.hl7v2.inbox_calls import call, listed, reject, retry, warned
+from tests.gateway.http.harness import patient, served, transaction
 from tests.gateway.http.helpers import erase
 from tests.support.waiting import async_until
 
@@ -49,41 +48,6 @@ async def ward(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Ward]:
 def faulty(number: str = "1", order: str = "O1") -> bytes:
     """Returns a result that is rejected for its status."""
     return oru(2, pid(number), order, K="6.9-secret").replace(b"||||||F", b"||||||?")
-
-
-async def reject(ward: Ward, *messages: bytes) -> None:
-    for data in messages:
-        assert (await ward.deliver(data))[:2] in ("AE", "AR"), data
-
-
-async def call(ward: Ward, method: str, path: str = "", **request: Any) -> Reply:
-    hospital = ward.harness.a
-    return await hospital.ask(method, f"{hospital.runner.url}{INBOX.path}{path}", **request)
-
-
-async def listed(ward: Ward, field: str = "id") -> list[Any]:
-    reply = await call(ward, "GET")
-    assert reply.status == 200, reply.body
-    return [entry[field] for entry in reply.document["items"]]
-
-
-async def retry(ward: Ward, entry: str, confirmed: bytes | None = None, **request: Any) -> Reply:
-    body = {"patient": confirmed.hex()} if confirmed else {}
-    return await call(ward, "POST", f"/{entry}/retry", json=body, **request)
-
-
-async def warned(ward: Ward, person: bytes, path: str = "", **request: Any) -> list[str]:
-    """Returns the entries of which a search warns."""
-    hospital = request.pop("hospital", ward.harness.a)
-    reply = await hospital.get(path or f"/Observation?patient={person.hex()}", **request)
-    assert reply.status == 200, reply.body
-    assert b"secret" not in reply.body
-    resources = [entry["resource"] for entry in reply.document.get("entry", ())]
-    issues = [issue for resource in resources for issue in resource.get("issue", ())]
-    about_inbox = [issue for issue in issues if "inbox-entry" in json.dumps(issue)]
-    for issue in about_inbox:
-        assert issue["details"]["coding"][0]["code"] == "search.incomplete"
-    return [named["valueString"] for issue in about_inbox for named in issue["extension"]]
 
 
 async def admitted(ward: Ward, person: str = ROBERT) -> bytes:
@@ -215,7 +179,10 @@ async def test_accepting_the_same_bytes_closes_the_entry(ward: Ward) -> None:
     height = ward.height
     await reject(ward, BOBS_RESULT)
     assert ward.height == height
+    (rejected,) = await listed(ward)
     await ward.accept(adt("A31", 2, BOB))
+    (renamed,) = set(await listed(ward)) - {rejected}
+    assert (await call(ward, "POST", f"/{renamed}/dismiss")).status == 200
     await ward.accept(BOBS_RESULT)
     assert await warned(ward, robert, f"/Condition?patient={robert.hex()}") == []
     assert await listed(ward) == []

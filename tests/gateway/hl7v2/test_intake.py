@@ -525,6 +525,7 @@ async def test_each_sample_is_accepted_alone_and_its_results_are_found(
         async with open_ward(hospitals, folder) as ward:
             answer = await ward.send(data, sender)
             assert answer[:2] == ("AR" if path.name.startswith("DFT") else "AA"), (path, answer)
+            assert not await ward.intake.store.inbox.has_entries(), path
             await ward.restart(lose_database=True)
             await ward.harness.a.gateway.fence.token()  # A new token takes a block of its own.
             before = ward.height

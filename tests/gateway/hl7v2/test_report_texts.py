@@ -100,11 +100,12 @@ def sections(texts: str, status: str = "F") -> list[str]:
 
 SIGNED_REPORT = "GDT:a IMP:b GDT:c"
 NUMBERED, ORGANISMS = lines("TX", "1:a 2:b 3:c"), lines("ST", "1:a 2:b")
+# A value with a star is kept with a note, and the answer then warns.
 STORIES: dict[str, tuple[str, list[str], list[str], list[str] | str]] = {
     "shorter final": ("", lines("ST", "1:a 1:b 1:c", "P"), lines("ST", "1:d 1:e"), ["d\ne"]),
     "one line for three": ("", NUMBERED, lines("TX", "1:d", "C"), ["d"]),
     "no sub-ID": ("", NUMBERED, lines("TX", "d", "C"), ["d"]),
-    "only a later line": ("", NUMBERED, lines("TX", "2:d", "C"), UNCLEAR),
+    "only a later line": ("", NUMBERED, lines("TX", "2:d", "C"), ["a\nb\nc*", "d"]),
     "signed later": (
         "RAD",
         lines("ST", "1:a 2:b", "P", time=at(1)),
@@ -118,7 +119,7 @@ STORIES: dict[str, tuple[str, list[str], list[str], list[str] | str]] = {
         lines("TX", "b", "C", time=at(2)),
         ["b"],
     ),
-    "first specimen corrected": ("SP", NUMBERED, lines("TX", "1:d", "C"), UNCLEAR),
+    "first specimen corrected": ("SP", NUMBERED, lines("TX", "1:d", "C"), ["b*", "c*", "d"]),
     "pathologist's final": (
         "SP",
         lines("TX", "a b", "P", time=at(1)),
@@ -145,8 +146,13 @@ STORIES: dict[str, tuple[str, list[str], list[str], list[str] | str]] = {
         ["a", "b", "c", "d"],
     ),
     "only an addendum": ("RAD", sections("GDT:a IMP:b"), sections("ADT:d", "C"), ["a", "b", "d"]),
-    "only the body corrected": ("RAD", sections("GDT:a IMP:b"), sections("GDT:d", "C"), UNCLEAR),
-    "only the body final": ("RAD", sections("GDT:a IMP:b", "P"), sections("GDT:d"), UNCLEAR),
+    "only the body corrected": (
+        "RAD",
+        sections("GDT:a IMP:b"),
+        sections("GDT:d", "C"),
+        ["b*", "d"],
+    ),
+    "only the body final": ("RAD", sections("GDT:a IMP:b", "P"), sections("GDT:d"), ["b*", "d"]),
     "impression follows": ("RAD", sections("GDT:a"), sections("IMP:b"), ["a", "b"]),
     "next note": ("", lines("TX", "a", time=at(1)), lines("TX", "b", time=at(2)), ["a", "b"]),
     "first note, late": (
@@ -166,7 +172,7 @@ STORIES: dict[str, tuple[str, list[str], list[str], list[str] | str]] = {
         "SP",
         [*lines("TX", "1:a"), *lines("TX", "1:b", code="U"), *lines("TX", "2:c")],
         lines("TX", "1:d", "C"),
-        UNCLEAR,
+        ["b", "c*", "d"],
     ),
     "comment on a number": ("", lines("NM", "1:5"), lines("TX", "b"), ["", "b"]),
     "number or its comment": (
@@ -178,8 +184,8 @@ STORIES: dict[str, tuple[str, list[str], list[str], list[str] | str]] = {
     "second organism found": ("", ORGANISMS[:1], ORGANISMS[1:], ["a", "b"]),
     "second organism corrected": ("", ORGANISMS, lines("ST", "2:d", "C"), ["a", "d"]),
     "first organism corrected": ("MB", ORGANISMS, lines("ST", "1:d", "C"), ["b", "d"]),
-    "first organism or whole text": ("", ORGANISMS, lines("ST", "1:d", "C"), UNCLEAR),
-    "laboratory's text": ("LAB", NUMBERED, lines("TX", "1:d", "C"), UNCLEAR),
+    "first organism or whole text": ("", ORGANISMS, lines("ST", "1:d", "C"), ["b*", "d"]),
+    "laboratory's text": ("LAB", NUMBERED, lines("TX", "1:d", "C"), ["b*", "c*", "d"]),
 }
 
 
@@ -190,16 +196,27 @@ def report(minute: int, department: str, *segments: str) -> bytes:
 async def current_values(ward: Ward) -> list[str]:
     results = await ward.stored("Observation")
     current = (result for result in results if result["status"] != "cancelled")
-    return sorted(result.get("valueString", "") for result in current)
+    return sorted(result.get("valueString", "") + star(result) for result in current)
+
+
+def star(result: object) -> str:
+    return "*" if "No longer listed" in str(result) else ""
 
 
 @pytest.mark.parametrize("story", STORIES)
 async def test_a_later_text_replaces_the_whole_or_nothing(ward: Ward, story: str) -> None:
     department, first, second, expected = STORIES[story]
     await ward.accept(report(10, department, *first))
-    outcome = (UNCLEAR, await current_values(ward)) if expected == UNCLEAR else ("AA", expected)
+    answer = "AA hl7v2.kept_both" if "*" in str(expected) else "AA"
+    outcome = (UNCLEAR, await current_values(ward)) if expected == UNCLEAR else (answer, expected)
     reply = await ward.send(report(11, department, *second))
     assert (reply, await current_values(ward)) == outcome
+
+
+async def test_a_late_preliminary_impression_is_marked_too(ward: Ward) -> None:
+    await ward.accept(report(11, "RAD", *sections("GDT:d")))
+    assert await ward.send(report(10, "RAD", *sections("GDT:a IMP:b", "P"))) == "AA hl7v2.kept_both"
+    assert await current_values(ward) == ["b*", "d"]
 
 
 @pytest.mark.parametrize(("kind", "texts"), [("ST", "a b c"), ("TX", "1:a 2:b 3:c")])

@@ -27,10 +27,10 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
         yield shell
 
 
-def reject(shell: Shell, message: bytes) -> str:
-    """Sends a message that gets AE, and returns the ID of its entry."""
+def entry_for(shell: Shell, message: bytes, answer: str) -> str:
+    """Sends a message that gets this `answer`, and returns the ID of its entry."""
     (shell.folder / "frame").write_bytes(b"\x0b" + message.replace(b"\n", b"\r") + b"\x1c\r")
-    assert "MSA|AE" in shell.run("mllp_send --file frame --port $PORT 127.0.0.1")
+    assert f"MSA|{answer}" in shell.run("mllp_send --file frame --port $PORT 127.0.0.1")
     (entry,) = json.loads(shell.run("medlock inbox list --as hospital-a --json"))["entries"]
     return str(entry["id"])
 
@@ -58,7 +58,7 @@ def test_a_broken_message_is_shown_as_plain_text_and_dismissed(
     shell: Shell, name: bytes, dismiss: str, shown: str
 ) -> None:
     message = (SAMPLES / "bob.hl7").read_bytes().replace(b"Ames^Bob", name)
-    entry = reject(shell, message)
+    entry = entry_for(shell, message, "AE")
     text = shell.run(f"medlock inbox show {entry} --as doctor")
     document = shell.run(f"medlock inbox show {entry} --as doctor --json")
     assert shown in text
@@ -69,4 +69,13 @@ def test_a_broken_message_is_shown_as_plain_text_and_dismissed(
 
     dismissed = shell.run(f"medlock {dismiss} {entry} --as hospital-a-administrator --json")
     assert json.loads(dismissed) == {"dismissed": [entry]}
+    assert shell.run("medlock inbox list --as doctor") == "the inbox is empty\n"
+
+
+def test_a_stored_message_says_so_and_stays_until_it_is_dismissed(shell: Shell) -> None:
+    message = (SAMPLES / "bob.hl7").read_bytes().replace(b"Ames^Bob", b"Cole^Robert")
+    entry = entry_for(shell, message, "AA")
+    assert "stored, but it needs a check" in shell.run(f"medlock inbox show {entry} --as doctor")
+    assert "it is already stored" in shell.run(f"medlock inbox retry {entry} --as doctor")
+    shell.run(f"medlock inbox dismiss {entry} --as doctor")
     assert shell.run("medlock inbox list --as doctor") == "the inbox is empty\n"

@@ -1,4 +1,4 @@
-/** Lists the writes that the hospital's gateway did not store, and lets a clinician settle them. */
+/** Lists the writes that were not stored or need a check, and lets a clinician settle them. */
 
 import { useState } from "preact/hooks";
 import { useSuccess } from "../lib/cases.js";
@@ -22,8 +22,15 @@ export default function Inbox({ session, query }) {
   return html`<${Entries} session=${session} after=${query.after} />`;
 }
 
-/** Says why a write was not stored. @param {string} code */
+/** Names the text that says what to check in a message that was stored. @param {string} code */
+const checkKey = (code) => `clinician.inbox.checks.${code.replaceAll(".", "_")}`;
+
+/** Tells whether the message of an entry with this code was stored. @param {string} code */
+const isStored = (code) => hasText(checkKey(code));
+
+/** Says why a write is in the inbox. @param {string} code */
 function reasonFor(code) {
+  if (isStored(code)) return t(checkKey(code));
   const key = `clinician.inbox.reasons.${code.replaceAll(".", "_")}`;
   if (hasText(key)) return t(key);
   return code ? t("clinician.inbox.rejected", { code }) : t("clinician.inbox.no_reason");
@@ -105,15 +112,18 @@ function Entry({ session, id }) {
 
   const opened = load.data;
   const isOpen = opened && !opened.isClosed && !isSettled;
+  const needsCheck = Boolean(opened?.entry && isStored(opened.entry.code));
+  const effect = needsCheck ? "clinician.inbox.checked_effect" : "clinician.inbox.dismiss_effect";
+  const sure = needsCheck ? "clinician.inbox.checked_sure" : "clinician.inbox.dismiss_sure";
   const patients = /** @type {string[]} */ (opened?.patients ?? []);
   return html`<${Page} title=${t("clinician.inbox.entry_title")} answer=${answer} load=${load}>
       ${notice} ${isOpen && opened.entry && html`<${Opened} opened=${opened} retry=${retry} />`}
       ${
         isOpen &&
         html`<${Details} summary=${t("clinician.inbox.dismiss_title")}>
-          <p>${t("clinician.inbox.dismiss_effect")}</p>
+          <p>${t(effect)}</p>
           <${Form} kind="danger" submit=${t("clinician.inbox.dismiss")} action=${dismiss}>
-            <${Choice} name="sure" required label=${t("clinician.inbox.dismiss_sure")} />
+            <${Choice} name="sure" required label=${t(sure)} />
           <//>
         <//>`
       }
@@ -139,11 +149,14 @@ function Opened({ opened: { entry, label, error, text, patients, written, regist
   return html`
     ${patients.length > 0 && html`<p class="muted">${t("clinician.inbox.logged")}</p>`}
     ${mayConfirm && patients.map(comparison)}
-    <section class="card">
-      <h2>${t("clinician.inbox.retry_title")}</h2>
-      <p>${isHl7 ? t("clinician.inbox.retry_effect") : t("clinician.inbox.resend")}</p>
-      ${isHl7 && html`<${Button} kind="secondary" action=${() => retry()}>${t("clinician.inbox.retry")}<//>`}
-    </section>
+    ${
+      !isStored(entry.code) &&
+      html`<section class="card">
+        <h2>${t("clinician.inbox.retry_title")}</h2>
+        <p>${isHl7 ? t("clinician.inbox.retry_effect") : t("clinician.inbox.resend")}</p>
+        ${isHl7 && html`<${Button} kind="secondary" action=${() => retry()}>${t("clinician.inbox.retry")}<//>`}
+      </section>`
+    }
     <section class="card document">
       <h2>${t("clinician.inbox.message")}</h2>
       <p>${t("clinician.inbox.facts", facts)}</p>
