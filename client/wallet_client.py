@@ -357,7 +357,7 @@ class WalletClient(Client):
         return recall
 
     def inbox(self) -> AsyncIterator[InboxEntry]:
-        """Yields the writes that this organization's gateway did not store, newest first."""
+        """Yields the writes that were not stored here or need a check, newest first."""
         return self.items(INBOX)
 
     async def open_inbox_entry(self, entry: bytes) -> OpenedEntry:

@@ -260,11 +260,12 @@ async def separate(
 @click.option("--other", type=PRINCIPAL_ID, required=True, help="The other person's pseudonym.")
 @personal_command
 async def doubtful(session: Session, patient: bytes, other: bytes) -> None:
-    """List what was written while two people were merged or were being separated.
+    """List what was written or repeated while two people were merged or being separated.
 
     Run this once a separation is complete, because feeds keep writing until then. Each record is
     shown with the patient numbers that its writes named. Move those that are filed with the wrong
-    person with `medlock patient separate`. The others need nothing.
+    person with `medlock patient separate`. One that has both numbers may hold for both people, so
+    compare it with what the sending system has for each.
     """
     records = await _doubtful(session, patient, other)
     text = _describe_doubtful(records, patient, other) if records else "no doubtful records"
@@ -284,7 +285,7 @@ def _describe_doubtful(records: list[dict[str, Any]], patient: bytes, other: byt
         people = [", ".join(named["numbers"]) or named["patient"] for named in record["named"]]
         written = format_time(record["written_ms"])
         rows.append((record["record"], record["type"] or "-", written, " and ".join(people) or "?"))
-    lines = ["These records were written while the two were taken for one person:"]
+    lines = ["These records were written or repeated while the two were taken for one person:"]
     lines.append(table(("record", "type", "written", "under"), rows))
     for source, target in ((patient.hex(), other.hex()), (other.hex(), patient.hex())):
         options = [

@@ -67,7 +67,8 @@ GAPS: Final = {
     "product_key": "serial numbers were not compared; ask the manufacturer for the product's key",
     "records": "your medical records were not searched in full ({cause}); if you keep any here, "
     "run this command again at the node with your gateway",
-    "rejected": "messages that were not stored may name the goods; see `medlock inbox show`",
+    "rejected": "messages that were not stored or need a check may name the goods; see "
+    "`medlock inbox show`",
     "undecrypted": "some records cannot be decrypted; search the systems that sent them",
     "unindexed": "some records failed to be indexed; see `medlock status`",
 }

@@ -55,7 +55,7 @@ class AffectedPatient(Redacted, frozen=True):
 
 
 class RejectedMessage(Redacted, frozen=True):
-    """An HL7 v2 message, FHIR write or EPCIS request that was not stored, and may name the goods.
+    """An HL7 v2 message, FHIR write or EPCIS request in the inbox that may name the goods.
 
     For HL7 v2, `sender` is the sender's name and `label` is the control ID (MSH-10). Otherwise,
     they are the caller's principal ID, and a resource type, a capture ID or `EPCIS request`. Both

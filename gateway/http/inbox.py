@@ -55,7 +55,7 @@ class _Kept(NamedTuple):
 
 @INBOX_ROUTES.get(INBOX, _STAFF, *paginated(_TIME_BYTES + MESSAGE_ID_BYTES), problems=(503,))
 async def list_rejected_messages(call: Call) -> Page[InboxEntry]:
-    """Lists the writes that this gateway did not store, newest first. It names no patient."""
+    """Lists the writes that were not stored or need a check, newest first. It names no patient."""
     inbox = (await _store(call)).inbox
     token, limit = call.arguments["after"], call.arguments["limit"]
     after = Place(token[_TIME_BYTES:], _LATEST_MS - int.from_bytes(token[:_TIME_BYTES]))
