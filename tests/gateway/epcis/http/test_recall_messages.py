@@ -218,8 +218,8 @@ async def test_an_undecodable_message_makes_a_recall_only_unclear(ward: Ward, re
 
 
 async def test_outlives_the_database_until_the_message_is_accepted(ward: Ward, recall: str) -> None:
-    renamed = pid("1", "Ames^Berta")
-    refused = vxu(rxa(), person=pid("1", "Ames^Berta", "19990101")).replace(b"|1|P", b"|2|P")
+    renamed = pid("1", "Bell^Anna")
+    refused = vxu(rxa(), person=pid("1", "Bell^Anna", sex="M")).replace(b"|1|P", b"|2|P")
     assert await send(ward, adt("A01", 0, pid()), refused, misdated()) == ["AA", "AE", "AE"]
     assert await listed(ward, recall) == ["1", "2"]
     assert await send(ward, adt("A08", 0, renamed), refused) == ["AA", "AA"]
