@@ -53,12 +53,20 @@ class _Database(Protocol):
     def explain_problem(self) -> tuple[str, str] | None: ...
 
 
+class _IndexStatus(Protocol):
+    def is_behind(self) -> bool: ...
+
+
 class GatewayReport(Protocol):
     """What a gateway tells its node about itself."""
 
     @property
     def database(self) -> _Database:
         """The gateway's SQL database, which can report why it is failing."""
+
+    @property
+    def index_status(self) -> _IndexStatus:
+        """The progress of the gateway's record index, for which requests wait."""
 
     def document(self) -> dict[str, Any]:
         """Returns the `gateway` section of the node's status."""
@@ -172,6 +180,12 @@ class Health:
                 "or emergency expires, no waiting period ends, and emergencies have no limits",
                 "check this machine's clock; if it is right, follow docs/clocks.md",
             )
+        if self._observed.has_lost_proposals(self._clock.monotonic_s()):
+            yield NodeWarning(
+                "proposals.not_accepted",
+                "the last blocks that this node proposed were not accepted",
+                "check this node's link, and look for rejected proposals in the other nodes' logs",
+            )
         lacks_key = replica.me in replica.tip.validators and not replica.can_sign
         if lacks_key and not self._keeps_all and not self.is_behind():
             yield NodeWarning(
@@ -277,6 +291,7 @@ class Health:
         # Block consumers wait on purpose while the node cannot commit.
         is_cut_off = in_reach < validators.quorum or (behind_s or 0.0) >= BEHIND_S
         consumers = {} if gateway is None or is_cut_off else gateway.heights()
+        is_indexing = gateway is not None and not is_cut_off and gateway.index_status.is_behind()
         # A recovery statement that the others ignore must not stop a quorum that can still vote.
         has_quorum = replica.validators_in_sync >= validators.quorum
         return Facts(
@@ -298,11 +313,11 @@ class Health:
             clock_jumped=replica.can_sign and not self._trusts_clock(),
             clock_ms_max=parameters.timestamp_drift_ms_max,
             refused=observed.refused(now_s),
-            unaccepted=observed.unaccepted(now_s),
             attachments_missing=observed.late(attachments.missing, attachments.is_awaited, now_s),
             damage=self._damage,
             database=None if gateway is None else gateway.database.explain_problem(),
             has_organization_key=gateway is None or gateway.has_organization_key(),
+            is_gateway_behind=is_indexing,
             stuck=observed.stuck(consumers, replica.tip.header.height, now_s),
         )
 

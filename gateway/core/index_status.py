@@ -96,6 +96,13 @@ class IndexStatus:
         # Asking for height 0 does not speed up indexing, which only the event loop may do.
         return self._indexed(0) >= self._needed(self._missed_at)
 
+    def is_behind(self) -> bool:
+        """Returns whether even requests that name a patient must wait for earlier blocks or for a
+        rebuild. The brief wait for a recent write does not count. Thread-safe."""
+        if self._started_at is None or not self._has_patients:
+            return True
+        return self._indexed(0) < self._needed(self._started_at)
+
     async def wait_until_complete(self, *, by_patient: bool = False) -> None:
         """Waits until any rebuild is done and all writes since the gateway started are indexed."""
         await self._wait_for(self._missed_at, by_patient=by_patient)

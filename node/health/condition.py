@@ -28,10 +28,10 @@ Code = Literal[
     "clock.jumped",
     "clock.differs",
     "proposal.rejected",
-    "proposals.not_accepted",
     "attachments.missing",
     "gateway.database",
     "gateway.foreign_key",
+    "gateway.behind",
     "gateway.stalled",
 ]
 CODES: Final[tuple[Code, ...]] = get_args(Code)
@@ -60,11 +60,9 @@ STALLED_TIMEOUTS: Final = 20
 """How many base view timeouts without a block count as a stall. The timeout doubles with each view,
 so this allows for four failed primaries in a row."""
 RECENT_S: Final = 600.0
-"""How long a node counts as not ready after it disagreed with a quorum about a proposed block."""
+"""How long a node reports that it disagreed with a quorum about a proposed block."""
 CONSUMER_STALLED_S: Final = 60.0
 """How long a block consumer may be stuck behind the tip before the node counts as not ready."""
-UNACCEPTED_MIN: Final = 2
-"""How many of a node's proposals must fail in a row to make it not ready. One is normal."""
 
 
 class Reason(Value, frozen=True):
@@ -110,6 +108,11 @@ RECOVERING: Final = Reason(
     ),
     "wait; if its height does not increase, run medlock peers to check its connections",
 )
+GATEWAY_BEHIND: Final = Reason(
+    "gateway.behind",
+    "the gateway is still indexing earlier blocks, so it serves no searches or writes",
+    "wait; medlock status --all shows its progress under gateway.consumers and gateway.rebuild",
+)
 FOREIGN_KEY: Final = Reason(
     "gateway.foreign_key",
     "the gateway does not write, because it lacks the organization key that the ledger names",
@@ -126,14 +129,6 @@ class Refused(NamedTuple):
 
     height: int
     code: str
-    ago_s: float
-
-
-class Unaccepted(NamedTuple):
-    """The number of consecutive blocks that this node proposed and the validators did not decide,
-    and the seconds since the last of them."""
-
-    blocks: int
     ago_s: float
 
 
@@ -174,11 +169,11 @@ class Facts:
     clock_jumped: bool = False
     clock_ms_max: int = 10_000
     refused: Refused | None = None
-    unaccepted: Unaccepted | None = None
     attachments_missing: int = 0
     damage: str | None = None
     database: tuple[str, str] | None = None
     has_organization_key: bool = True
+    is_gateway_behind: bool = False
     stuck: StuckConsumer | None = None
 
 
@@ -310,18 +305,6 @@ def _disagreements(facts: Facts) -> Iterator[Reason]:
             ),
             {"height": facts.refused.height},
         )
-    unaccepted = facts.unaccepted
-    if (
-        unaccepted is not None
-        and unaccepted.blocks >= UNACCEPTED_MIN
-        and unaccepted.ago_s < RECENT_S
-    ):
-        yield Reason(
-            "proposals.not_accepted",
-            f"the last {unaccepted.blocks} blocks that this node proposed were not accepted",
-            "look for rejected proposals in the other nodes' logs",
-            {"blocks": unaccepted.blocks},
-        )
 
 
 def _missing_data(facts: Facts) -> Iterator[Reason]:
@@ -344,6 +327,8 @@ def _missing_data(facts: Facts) -> Iterator[Reason]:
 def _gateway_problems(facts: Facts) -> Iterator[Reason]:
     if facts.database is not None:
         yield Reason("gateway.database", *facts.database)
+    elif facts.is_gateway_behind:
+        yield GATEWAY_BEHIND
     if not facts.has_organization_key:
         yield FOREIGN_KEY
     if (stuck := facts.stuck) is not None and stuck.for_s >= CONSUMER_STALLED_S:

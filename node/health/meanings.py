@@ -53,9 +53,6 @@ REASONS: Final[Mapping[Code, str]] = {
     "proposal.rejected": (
         "The node rejected a block that a quorum then decided. The cause gives the rejection code."
     ),
-    "proposals.not_accepted": (
-        "The other validators rejected several consecutive blocks that this node proposed."
-    ),
     "attachments.missing": (
         "The node has been missing attachments of committed blocks for some time."
     ),
@@ -67,6 +64,10 @@ REASONS: Final[Mapping[Code, str]] = {
         "The ledger names an organization key that is not in the service wallet. The gateway "
         "opens no epochs, and therefore writes no records, until the wallet is restored or the "
         "key is [replaced](docs/keys.md)."
+    ),
+    "gateway.behind": (
+        "The gateway is indexing earlier blocks after a start or a restore, or the Patients after "
+        "an [upgrade](docs/indexes.md#while-the-index-is-rebuilt). Searches and writes get 503."
     ),
     "gateway.stalled": (
         "A block consumer is behind the tip and has not advanced for a minute, although the node "
@@ -166,6 +167,11 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     "proposal.open": (
         "This member has not voted on an open proposal. A member that "
         "[misses votes](docs/governance.md#suspend-members-that-do-not-vote) can be suspended."
+    ),
+    "proposals.not_accepted": (
+        "The validators did not decide several consecutive blocks that this node proposed, for "
+        "example because its link was slow. The warning ends when they decide one, or after ten "
+        "minutes."
     ),
     "quorum.at_risk": (
         "One more failure would stop the chain, or it has stopped. The warning names the "

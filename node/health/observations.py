@@ -7,13 +7,15 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from node.health.condition import Refused, StuckConsumer, Unaccepted
+from node.health.condition import RECENT_S, Refused, StuckConsumer
 
 ATTACHMENT_GRACE_S: Final = 10.0
 """How long a committed attachment may be missing before it is reported; it may be in transit."""
 RECENT_ATTACHMENTS_MAX: Final = 16_384
 """A missing attachment is not reported until some time after its commit. This limits how many such
 attachments are tracked. It is high because an observer initially lacks all of a new block's."""
+UNACCEPTED_MIN: Final = 2
+"""How many of a node's proposals must fail in a row before it warns. One is normal."""
 
 
 class Observations:
@@ -88,11 +90,9 @@ class Observations:
         height, code, at_s = self._refused
         return Refused(height, code, now_s - at_s)
 
-    def unaccepted(self, now_s: float) -> Unaccepted | None:
-        """Returns how many of this node's latest proposals failed in a row, or None if none did."""
-        if not self._unaccepted_count:
-            return None
-        return Unaccepted(self._unaccepted_count, now_s - self._unaccepted_s)
+    def has_lost_proposals(self, now_s: float) -> bool:
+        """Returns whether several of this node's proposals in a row have failed recently."""
+        return self._unaccepted_count >= UNACCEPTED_MIN and now_s - self._unaccepted_s < RECENT_S
 
     def late(self, missing: int, is_awaited: Callable[[bytes], bool], now_s: float) -> int:
         """Returns how many of the `missing` committed attachments are overdue, excluding recent

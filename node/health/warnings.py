@@ -21,6 +21,7 @@ WarningCode = Literal[
     "validator.own_content",
     "checkpoint.unsaved",
     "proposal.open",
+    "proposals.not_accepted",
     "node.address",
     "api.certificate",
     "keys.passphrase_stored",

@@ -18,7 +18,6 @@ from node.health.condition import (
     Facts,
     Refused,
     StuckConsumer,
-    Unaccepted,
     common_offset,
     reasons,
 )
@@ -75,7 +74,6 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
         "proposal.rejected",
         "block 7 (block.time_off)",
     ),
-    "passed over": (replace(HEALTHY, unaccepted=Unaccepted(2, 1.0)), "proposals.not_accepted", "2"),
     "one attachment": (
         replace(HEALTHY, attachments_missing=1),
         "attachments.missing",
@@ -89,6 +87,7 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
     "damage": (replace(HEALTHY, damage="in data/tree-0"), "store.damaged", "data/tree-0"),
     "database": (replace(HEALTHY, database=("is full", "free it")), "gateway.database", "is full"),
     "foreign key": (replace(HEALTHY, has_organization_key=False), "gateway.foreign_key", "lacks"),
+    "indexing": (replace(HEALTHY, is_gateway_behind=True), "gateway.behind", "earlier blocks"),
     "stuck consumer": (
         replace(HEALTHY, stuck=StuckConsumer("grants", 7, 60.0)),
         "gateway.stalled",
@@ -102,8 +101,6 @@ HARMLESS: Final[dict[str, Facts]] = {
     "a long timeout": replace(HEALTHY, stalled_s=100.0, timeout_s=6.0),
     "a clock within the limit": replace(HEALTHY, clock_ms=-10_000),
     "an old rejection": replace(HEALTHY, refused=Refused(7, "block.time_off", RECENT_S)),
-    "one proposal lost": replace(HEALTHY, unaccepted=Unaccepted(1, 1.0)),
-    "proposals lost long ago": replace(HEALTHY, unaccepted=Unaccepted(5, RECENT_S)),
 }
 
 
@@ -155,14 +152,15 @@ class TestObservations:
 
     def test_counts_failed_proposals_until_one_is_decided(self) -> None:
         observed = Observations(0.0)
-        for height, count in ((1, 1), (2, 2)):
+        for height, is_reported in ((1, False), (2, True), (3, True)):
             observed.proposed(b"own")
             observed.decided(height, b"another's", (), 10.0 * height)
             observed.decided(height + 10, b"not proposed here", (), 10.0 * height)
-            assert observed.unaccepted(25.0) == Unaccepted(count, 25.0 - 10.0 * height)
+            assert observed.has_lost_proposals(35.0) == is_reported
+        assert not observed.has_lost_proposals(30.0 + RECENT_S)
         observed.proposed(b"own")
-        observed.decided(3, b"own", (), 30.0)
-        assert observed.unaccepted(30.0) is None
+        observed.decided(4, b"own", (), 40.0)
+        assert not observed.has_lost_proposals(40.0)
 
     def test_rejection_is_reported_until_the_node_agrees_again(self) -> None:
         observed = Observations(0.0)
@@ -260,7 +258,7 @@ async def test_node_that_rejects_a_decided_block_reports_it_for_every_code(
             await async_until(lambda: "proposal.rejected" not in codes(four, "wholesaler"))
 
 
-async def test_node_reports_that_its_proposals_are_rejected(
+async def test_node_whose_proposals_are_rejected_warns_and_stays_ready(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(clusters, "PARAMETERS", changed(clusters.PARAMETERS, term_blocks=2))
@@ -269,7 +267,10 @@ async def test_node_reports_that_its_proposals_are_rejected(
             reject(four, name, "block.too_large", proposer=NAMES[0])
         for _ in range(30):
             await commit(four, "hospital-b")
-            if "proposals.not_accepted" in codes(four, "hospital-a"):
+            assert "proposals.not_accepted" not in codes(four, "hospital-a")
+            warnings = four.nodes["hospital-a"].backend.health.warnings()
+            if "proposals.not_accepted" in [warning.code for warning in warnings]:
+                await async_until(lambda: not codes(four, "hospital-a"))
                 return
         pytest.fail("hospital A never reported its failed proposals")
 

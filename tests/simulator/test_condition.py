@@ -92,7 +92,9 @@ def test_reports_a_gateway_that_is_stuck_but_not_one_that_is_idle_slow_or_cut_of
         process = simulation.machines["a"].process
         assert process is not None
         heights, database = {"release": 0}, in_memory()
-        process.backend.health.gateway = Mock(heights=lambda: heights, database=database)
+        process.backend.health.gateway = Mock(
+            heights=lambda: heights, database=database, index_status=Mock(is_behind=lambda: False)
+        )
         simulation.advance(CONSUMER_STALLED_S + 2)
         commit()
         commit()
@@ -112,6 +114,25 @@ def test_reports_a_gateway_that_is_stuck_but_not_one_that_is_idle_slow_or_cut_of
         (reason,) = process.backend.consensus()["reasons"]
         assert reason["code"] == "gateway.database"
         assert "(database.unreachable)" in reason["cause"]
+
+
+def test_reports_a_gateway_that_is_behind_unless_another_reason_explains_it() -> None:
+    with Simulation() as simulation:
+        simulation.start()
+        process = simulation.machines["a"].process
+        assert process is not None
+        database = in_memory()
+        process.backend.health.gateway = Mock(
+            heights=dict, database=database, index_status=Mock(is_behind=lambda: True)
+        )
+        simulation.until(lambda: codes(simulation, "a") == ["gateway.behind"], 10)
+        assert process.backend.can_commit(), "the gateway needs to commit in order to catch up"
+        database.problem = DatabaseProblem("database.unreachable")
+        assert codes(simulation, "a") == ["gateway.database"]
+        database.problem = None
+        simulation.isolate("a", abrupt=True)
+        simulation.advance(2)
+        assert codes(simulation, "a") == ["quorum.out_of_reach"]
 
 
 def test_polling_a_node_that_is_catching_up_does_not_gather_all_facts() -> None:
