@@ -43,7 +43,7 @@ READY_S: Final = 60.0
 RESPONSE_TIMEOUT_S: Final = 3.0
 POLL_S: Final = 0.05
 END_S: Final = 15.0
-_TRANSIENT_REASONS: Final = CUT_OFF | {"attachments.missing", "chain.recovering"}
+_TRANSIENT_REASONS: Final = CUT_OFF | {"attachments.missing", "chain.recovering", "gateway.behind"}
 """The reasons for a node not being ready that go away by themselves soon after startup."""
 
 

@@ -18,7 +18,7 @@ from ledger.supply.view_codes import VIEW_CODES
 from node.api.alerts.rejections import EVIDENCE, UNANNOUNCED
 from node.api.routes.verdict import STEPS
 from node.blocks.stall import SENTENCES
-from node.health.condition import CODES, Facts, Refused, StuckConsumer, Unaccepted, reasons
+from node.health.condition import CODES, Facts, Refused, StuckConsumer, reasons
 from node.health.warnings import WARNING_CODES
 from supply_view.answers.findings import ATTEMPTS
 from web.libraries import STATIC, VENDOR, import_map, npm
@@ -129,12 +129,11 @@ def test_reasons_include_the_values_for_their_placeholders() -> None:
         stalled_s=99,
         clock_ms=20_000,
         refused=Refused(7, "", 0),
-        unaccepted=Unaccepted(2, 0),
         attachments_missing=5,
         stuck=StuckConsumer("grants", 7, 99),
     )
     found = reasons(facts)
-    assert len(found) == 7
+    assert len(found) == 6
     for each in found:
         text = ENGLISH[f"network.reasons.{each.code}.cause"]
         assert text.format_map(each.values) != text

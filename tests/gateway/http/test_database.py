@@ -177,8 +177,10 @@ async def test_deleted_database_is_rebuilt_from_the_chain(
     async with again(harness, tmp_path) as harness.a:
         assert (await harness.a.get("/Patient?given=Anna")).reason == "gateway.behind"
         assert (await harness.a.post("/Patient", patient("Liz"))).reason == "gateway.behind"
+        assert harness.a.gateway.index_status.is_behind()
         may_index.set()
         await recovered(harness)
+        assert not harness.a.gateway.index_status.is_behind()
         assert await found() == before
         assert await EpcisClient(harness.a).ids("") == [event_id(1)]
         assert (await created(harness.a, patient("Liz"), 200))[:16] == liz

@@ -163,6 +163,7 @@ async def test_a_read_gets_the_final_answer_or_none(ward: Ward) -> None:
         for who, path in rows[len(ANSWERED) :]:
             assert await refused(ward.harness.a.get(path, who=who)), path
         during = await answers(rows[: len(ANSWERED)])
+        assert not ward.harness.a.gateway.index_status.is_behind(), "the node stays ready"
     after = await answers(rows)
     assert during == {row: after[row] for row in during}
 
