@@ -102,12 +102,8 @@ class Drill:
         self.network.pause("wholesaler")  # Every certificate now needs the vote of hospital A.
         await self.network.commit(A)
         self.network.testnet("resume", "wholesaler")
-
-        async def is_indexed() -> bool:
-            return (await self.gateways.get(A, "/Patient?name=Liz", "doctor-a")).status != 503
-
-        await async_until(is_indexed)
         found = await self.gateways.get(A, "/Patient?name=Liz", "doctor-a")
+        assert found.status == 200, "a node that is ready must serve"
         patients = {
             each["id"][:32] for each in found.resources if each["resourceType"] == "Patient"
         }
@@ -169,6 +165,7 @@ async def replace_a_lost_disk(drill: Drill) -> None:
         (drill.shell.folder / name).unlink()
     *restore, start = runbook("Replace a lost disk")
     drill.play(restore)
+    assert drill.directory.data_path.exists(), "the node need not execute every block"
     assert "api.pem: No such file" in drill.shell.run("medlock run --dir $DIR")
     secure(drill.directory.path, drill.shell.folder)
     drill.play([start])
