@@ -110,7 +110,7 @@ def reload(path: Path) -> None:
     if running is None:
         raise NodeNotRunning(f"no node is running in {path}")
     before = read_outcome(directory)
-    os.kill(running.pid, signal.SIGHUP)
+    running.send_signal(signal.SIGHUP)
     if not wait_until(lambda: read_outcome(directory) != before, RELOAD_S):
         raise ResponseTimeout(f"process {running.pid} did not report the result of the reload")
     outcome = read_outcome(directory)

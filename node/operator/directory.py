@@ -4,6 +4,7 @@ import contextlib
 import fcntl
 import json
 import os
+import signal
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, dataclass, field, replace
@@ -59,11 +60,37 @@ checks for a running node holds the lock briefly."""
 @dataclass(frozen=True, slots=True)
 class Running:
     """The process that has locked a node directory. `api` is the base URL of its HTTP API, and
-    `fingerprint` is the SHA-256 hash, in hex, of the TLS certificate that the API presents."""
+    `fingerprint` is the SHA-256 hash, in hex, of the TLS certificate that the API presents.
+    `pid_namespace` is the namespace in which the process has the number `pid`, if that is known."""
 
     pid: int
     api: str
     fingerprint: str = field(default="", compare=False)
+    pid_namespace: int | None = None
+
+    def is_known_here(self) -> bool:
+        """Returns whether `pid` names this process for the caller too. The lock of a node in a
+        container is visible from outside, where its number belongs to another process."""
+        if self.pid_namespace == _own_pid_namespace():
+            return self.pid >= 1  # Lower numbers stand for groups of processes.
+        # Releases up to 0.1.0rc2 record no namespace. In their image, the node is process 1.
+        return self.pid_namespace is None and self.pid > 1
+
+    def send_signal(self, number: signal.Signals) -> None:
+        """Signals the process, unless it has exited. Raises `OperatorError` if it is out of
+        reach."""
+        if not self.is_known_here():
+            raise DirectoryInUse(
+                f"the lock file names process {self.pid}, which is not the node's number here",
+                why="in another container or PID namespace, a signal would reach another process",
+                fix="run this command in the node's container, or signal the container itself",
+            )
+        try:
+            os.kill(self.pid, number)
+        except ProcessLookupError:
+            return
+        except PermissionError:
+            raise FileUnusable(f"process {self.pid} belongs to another user") from None
 
 
 class Directory:
@@ -207,7 +234,8 @@ class Directory:
         try:
             self._acquire(descriptor)
             os.ftruncate(descriptor, 0)
-            os.pwrite(descriptor, json.dumps(asdict(Running(os.getpid(), api))).encode(), 0)
+            holder = Running(os.getpid(), api, pid_namespace=_own_pid_namespace())
+            os.pwrite(descriptor, json.dumps(asdict(holder)).encode(), 0)
             yield
             os.ftruncate(descriptor, 0)
         finally:
@@ -301,8 +329,18 @@ def _holder(descriptor: int) -> Running | None:
     has not been written yet."""
     try:
         held = json.loads(os.pread(descriptor, 4_096, 0))
-        return Running(int(held["pid"]), str(held["api"]), str(held["fingerprint"]))
+        return Running(
+            int(held["pid"]), str(held["api"]), str(held["fingerprint"]), held.get("pid_namespace")
+        )
     except ValueError, KeyError, TypeError:
+        return None
+
+
+def _own_pid_namespace() -> int | None:
+    """Returns the inode of this process's PID namespace, or None on a system without /proc."""
+    try:
+        return Path("/proc/self/ns/pid").stat().st_ino
+    except FileNotFoundError:
         return None
 
 
