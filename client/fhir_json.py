@@ -79,7 +79,8 @@ def parse(raw: bytes, field: str = "", bytes_max: int = DOCUMENT_BYTES_MAX) -> V
     """Parses JSON. Raises `InvalidMessage` (`json.*`) with the error's path, prefixed by `field`.
 
     Rejects invalid UTF-8, invalid JSON (RFC 8259), documents that are too large or too deeply
-    nested, too many values, duplicate keys, and lone surrogates.
+    nested, too many values, duplicate keys, and lone surrogates. Skips a leading byte order mark,
+    which Windows programs write.
     """
     if len(raw) > bytes_max:
         raise InvalidMessage(
@@ -151,7 +152,7 @@ def below(field: str, key: str) -> str:
 
 def _load(raw: bytes) -> tuple[Value, tuple[str, str] | None]:
     try:
-        text = raw.decode("utf-8")
+        text = raw.decode("utf-8").removeprefix("\N{BYTE ORDER MARK}")
     except UnicodeDecodeError as error:
         return None, ("json.not_utf8", f"invalid UTF-8 at byte {error.start}")
     try:

@@ -184,3 +184,10 @@ def test_commas_in_strings_are_not_counted_as_values() -> None:
 def test_counting_values_takes_linear_time() -> None:
     """An unterminated string of escaped quotes makes a naive pattern restart repeatedly."""
     assert cpu_s(lambda: parse_error(b'["' + b'\\",' * (1 << 20))) < 50_000 * verification_s()
+
+
+def test_skips_one_byte_order_mark_at_the_start() -> None:
+    mark = "\N{BYTE ORDER MARK}"
+    assert parse(f'{mark}["{mark}a"]'.encode()) == [f"{mark}a"]
+    assert parse_error(f"{mark}{mark}[]".encode()).code == "json.malformed"
+    assert "byte 4" in parse_error(mark.encode() + b'"\xff"').cause

@@ -177,6 +177,21 @@ def test_warns_when_a_recipient_cannot_decrypt_a_note(cli: PatientCommands) -> N
     assert f"{cli.pseudonym} cannot decrypt this" in asked.err
 
 
+@pytest.mark.parametrize("is_own", [False, True])
+def test_a_file_may_begin_with_a_byte_order_mark(cli: PatientCommands, *, is_own: bool) -> None:
+    resource = {
+        "resourceType": "Observation",
+        "status": "final",
+        "code": {"text": "Weight"},
+        "subject": {"reference": f"Patient/{cli.pseudonym}"},
+    }
+    file = cli.file("notepad.json", "\N{BYTE ORDER MARK}" + json.dumps(resource))
+    author = cli.patient if is_own else "hospital-a"
+    (record,) = cli.ok("record", "put", file, "--as", author)["records"]
+    stored = cli.output("record", "get", record["id"], "--as", cli.patient)
+    assert json.loads(stored)["code"] == resource["code"]
+
+
 def test_denied_request_cannot_be_decided_again(cli: PatientCommands) -> None:
     asked = cli.ok("access", "request", "--patient", cli.pseudonym, "--as", "hospital-b")
     decide = ("access", "decide", asked["request"])
