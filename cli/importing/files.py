@@ -27,7 +27,6 @@ _TO_BRACKET: Final = re.compile(
 )
 """Matches JSON text up to the next bracket outside a string, or else to the end of the input."""
 _ENTRIES: Final = re.compile(rb'"entry"\s*:\s*\[\Z')
-_BOM: Final = b"\xef\xbb\xbf"
 Parsed: TypeAlias = "Value | InvalidMessage"
 
 
@@ -142,7 +141,7 @@ def _parsed(raw: bytes) -> Parsed:
     if len(raw) > RESOURCE_BYTES_MAX:
         return InvalidMessage("json.too_large", "", f"the limit is {RESOURCE_BYTES_MAX} bytes")
     try:
-        return parse(raw.removeprefix(_BOM))
+        return parse(raw)
     except InvalidMessage as error:
         return error
 

@@ -8,7 +8,6 @@ Contexts are never fetched. GS1's is recognized by its URL, and extensions must 
 """
 
 import re
-from codecs import BOM_UTF8
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
@@ -164,7 +163,7 @@ def _from_json(raw: bytes) -> Document:
 
 def _parse_json(raw: bytes) -> Value:
     try:
-        return fhir_json.parse(raw.removeprefix(BOM_UTF8))
+        return fhir_json.parse(raw)
     except InvalidMessage as error:
         fault = Fault(error.code, as_pointer(error.field), error.cause)
     raise InvalidDocument((fault,))

@@ -43,7 +43,7 @@ from node.api.routes.recalls import (
     view_gaps,
 )
 from node.api.routes.supply_parameters import event_gaps
-from node.api.server.bodies import json_text, parse_json, read_bounded
+from node.api.server.bodies import in_utf8, parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state, with_product_names
 from node.api.server.parameters import matching, named, number
@@ -191,7 +191,7 @@ async def find_recall_recipients(call: Call) -> web.Response:
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
 
     def parse() -> tuple[str, ...]:
-        document = parse_json(json_text(call.request, body))
+        document = parse_json(in_utf8(call.request, body))
         return split_numbers(from_document(PatientList, document).patients)
 
     numbers = await call.backend.in_thread(parse)
@@ -229,7 +229,7 @@ async def find_recall_patients(call: Call) -> web.Response:
     _check_treats(call)
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
     names = await call.backend.in_thread(
-        lambda: from_document(Candidates, parse_json(json_text(call.request, body))).patients
+        lambda: from_document(Candidates, parse_json(in_utf8(call.request, body))).patients
     )
     page = await dispensings_of(call, call.request.app[CHAIN].member, warns_of_inherited=True)
     keys = tag_keys(call.request.app[CHAIN].wallet)

@@ -27,7 +27,7 @@ from gateway.epcis.service.jobs import Behaviour
 from gateway.epcis.service.supply import Supply
 from gateway.http.app_keys import CHAIN, EVENT_INDEX_STATUS, SUPPLY
 from gateway.http.fhir.negotiation import accepts
-from node.api.server.bodies import json_text, read_bounded
+from node.api.server.bodies import in_utf8, read_bounded
 from node.api.server.calls import Call
 
 T = TypeVar("T")
@@ -120,7 +120,7 @@ class RequestContext:
     async def document(self) -> dict[str, Value]:
         """Reads the request body, which must be a small JSON object."""
         raw = await read_bounded(self.request, JSON_TYPES, QUERY_BYTES_MAX)
-        value = await self.in_thread(lambda: parse(json_text(self.request, raw)))
+        value = await self.in_thread(lambda: parse(in_utf8(self.request, raw)))
         if not isinstance(value, dict):
             raise EpcisProblem(
                 400,

@@ -35,7 +35,7 @@ from gateway.repository.store import ResourceStore
 from gateway.signin.staff_names import NAME_LENGTH_MAX
 from ledger import queries
 from ledger.access.decision import APP_PURPOSE, EMERGENCY_PURPOSE, Decision
-from node.api.server.bodies import json_text, read_bounded, read_pairs
+from node.api.server.bodies import in_utf8, read_bounded, read_pairs
 from node.api.server.calls import Call
 from node.backend import Busy
 
@@ -125,7 +125,7 @@ class RequestContext:
         if self.entry is not None:
             return await self.in_thread(partial(use, self.entry.resource))
         raw = await self.raw_body(media_types)
-        return await self.in_thread(lambda: use(parse(json_text(self.request, raw))))
+        return await self.in_thread(lambda: use(parse(in_utf8(self.request, raw))))
 
     async def raw_body(self, media_types: tuple[str, ...] | None = None) -> bytes:
         """Returns the request's body, which is read only once."""

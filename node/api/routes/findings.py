@@ -28,7 +28,7 @@ from ledger.supply.naming import names_in
 from ledger.wellformed import check_action
 from node.api.auth.access import COMMON_DATA, SUBMITTERS
 from node.api.routes.supply_parameters import actions_of
-from node.api.server.bodies import json_text, parse_json, read_bounded
+from node.api.server.bodies import in_utf8, parse_json, read_bounded
 from node.api.server.calls import JSON, MSGPACK, Call
 from node.api.server.limits import SUBMISSION_BODY_BYTES_MAX
 from node.api.server.paging import read_state
@@ -94,7 +94,7 @@ async def check_events(call: Call) -> web.Response:
 def _actions_in(request: web.Request, raw: bytes) -> Sequence[SupplyCapture]:
     if request.content_type == MSGPACK:
         return CHECK.decode(raw).actions
-    return from_document(Check, parse_json(json_text(request, raw))).actions
+    return from_document(Check, parse_json(in_utf8(request, raw))).actions
 
 
 async def findings_of(

@@ -36,14 +36,14 @@ async def read_submission(request: web.Request) -> Submission:
     raw = await _read(request, SUBMISSION_BODY_BYTES_MAX, is_json=media_type == JSON)
     if media_type == MSGPACK:
         return SUBMISSION.decode(raw)
-    return from_document(Submission, parse_json(json_text(request, raw)))
+    return from_document(Submission, parse_json(in_utf8(request, raw)))
 
 
 async def read_document(request: web.Request) -> object:
     """Reads a small JSON body."""
     _media_type(request, (JSON,))
     raw = await _read(request, DOCUMENT_BODY_BYTES_MAX, is_json=True)
-    return parse_json(json_text(request, raw))
+    return parse_json(in_utf8(request, raw))
 
 
 async def read_bounded(
@@ -109,11 +109,6 @@ def in_utf8(request: web.Request, raw: bytes) -> bytes:
         raise InvalidMessage(error.code, "body", cause) from None
 
 
-def json_text(request: web.Request, raw: bytes) -> bytes:
-    """Returns the JSON body `raw` as its parsers expect it: UTF-8 without a byte order mark."""
-    return in_utf8(request, raw).removeprefix(BOM_UTF8)
-
-
 def parse_json(raw: bytes) -> object:
     """Parses UTF-8 JSON. Raises `InvalidMessage` if it is malformed, too deep or too large."""
     try:
@@ -121,7 +116,7 @@ def parse_json(raw: bytes) -> object:
     except InvalidMessage as error:
         raise InvalidMessage("document.malformed", "body", error.cause) from None
     try:
-        return msgspec.json.decode(raw)
+        return msgspec.json.decode(raw.removeprefix(BOM_UTF8))
     except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise InvalidMessage("document.malformed", "body", "not valid UTF-8 JSON") from None
 
