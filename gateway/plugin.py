@@ -275,11 +275,13 @@ def category_rules_of(config: NodeConfig) -> CategoryRules:
 def _oidc(config: NodeConfig, proxy: Proxy) -> OidcSettings | None:
     if config.oidc_issuer is None or config.oidc_client_id is None:
         return None
-    secret_file = config.oidc_client_secret_file
+    secret = None
+    if (secret_file := config.oidc_client_secret_file) is not None:
+        secret = read_secret(secret_file, "oidc.client_secret_file").decode(errors="replace")
     return OidcSettings(
         config.oidc_issuer,
         config.oidc_client_id,
-        None if secret_file is None else read_secret(secret_file).decode(errors="replace"),
+        secret,
         config.oidc_scopes,
         config.oidc_name_claim,
         config.oidc_roles_claim,

@@ -176,7 +176,7 @@ def _gateway_settings(found: Examination) -> None:
     time_zone_of(config)
     category_rules_of(config)
     if config.oidc_issuer is not None and config.oidc_client_secret_file is not None:
-        read_secret(config.oidc_client_secret_file)
+        read_secret(config.oidc_client_secret_file, "oidc.client_secret_file")
 
 
 def _hl7v2_senders(found: Examination) -> None:
@@ -248,10 +248,10 @@ def _safety(found: Examination) -> Iterator[NodeWarning]:
         if all(member.id != me for member in known):
             # The card has the member's role, but its address may have been replaced since.
             known = (*known, replace(own, node=None))
-    expires_s = found.certificate_expires_s
+    expires_s, tls_key = found.certificate_expires_s, found.config.api_tls_key
     if directory.has_node():
         yield from safety_warnings(
-            Installation(directory, found.config, me, known, expires_s, time.time())
+            Installation(directory, found.config, me, known, expires_s, tls_key, time.time())
         )
 
 

@@ -56,8 +56,8 @@ from node.operator.keys import (
     add_consensus_key,
     change_passphrase,
     check_new_passphrase,
-    find_passphrase,
     node_entry,
+    read_passphrase_file,
     update_node_keys,
 )
 from node.validators.sets import check_store
@@ -186,7 +186,7 @@ def change_passphrase_command(file: Path, path: Path) -> None:
     """
     directory = Directory(path)
     config, keys_path = directory.load_config({}, os.environ).config, directory.keys_path
-    new, advice = find_passphrase(keys_path, file), ""
+    new, advice = read_passphrase_file(file, "FILE"), ""
     check_new_passphrase(new)
     with directory.lock(""):
         changed = change_passphrase(keys_path, directory.passphrase(config), new, os.urandom)

@@ -378,9 +378,12 @@ def connect(directory: Directory, config: NodeConfig, member: str) -> ObjectStor
     except ImportError:
         cause = "storage.objects is set, but the S3 client is not installed"
         raise InvalidSetting(cause, fix="install Medlock with its extra [s3]") from None
-    credentials = re.fullmatch(rb"([!-9;-~]+):([!-~]+)", read_secret(path))
+    setting = "storage.objects_credentials_file"
+    credentials = re.fullmatch(rb"([!-9;-~]+):([!-~]+)", read_secret(path, setting))
     if credentials is None:
-        raise InvalidSetting(f"{path} is malformed", fix="write one line, ACCESS_KEY:SECRET_KEY")
+        raise InvalidSetting(
+            f"{setting}: {path} is malformed", fix="write one line, ACCESS_KEY:SECRET_KEY"
+        )
     owner = f"{member} of the network {directory.genesis().hash.hex()}"
     proxy = outgoing_proxy(config)
     try:

@@ -149,6 +149,10 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
         "[Move it off the server](docs/production.md#go-live-checklist)."
     ),
     "keys.passphrase_stored": "The keys' passphrase is in the node's directory.",
+    "keys.readable": (
+        "Other users can read the file in `api.tls_key`, or a `node.toml` that has the database's "
+        "password. A file of another owner, such as root, may be readable by its group."
+    ),
     "node.address": (
         "Peers on other machines cannot reach the node, because it has announced a loopback "
         "address or listens only on one."

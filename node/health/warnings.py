@@ -25,6 +25,7 @@ WarningCode = Literal[
     "node.address",
     "api.certificate",
     "keys.passphrase_stored",
+    "keys.readable",
     "keys.administrator_wallet",
     "backup.missing",
     "backup.outdated",

@@ -10,6 +10,7 @@ _URL: Final = re.compile(
     r"(?:\?\w+=[^@&=]*(?:&\w+=[^@&=]*)*)?"
 )
 """The pattern of a database URL. It is strict, so that a password is never mistaken for a host."""
+_PASSWORD: Final = re.compile(r"\w+://[^:@/?]*:[^@/?]+@|.*[?&](?:ssl)?password=[^&]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +22,9 @@ class DatabaseUrl:
 
     def __str__(self) -> str:
         return self.shown
+
+    def has_password(self) -> bool:
+        return _PASSWORD.match(self.whole) is not None
 
 
 def database_url(value: Any) -> DatabaseUrl:

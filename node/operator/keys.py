@@ -220,18 +220,30 @@ def new_passphrase(random: Random) -> bytes:
 
 def find_passphrase(keys_path: Path, configured: Path | None = None) -> bytes:
     """Reads the keys' passphrase from the `configured` file, by default `keys_path`/passphrase."""
-    path = configured or keys_path / PASSPHRASE
+    if configured is not None:
+        return read_passphrase_file(configured, "keys.passphrase_file")
+    path = keys_path / PASSPHRASE
     if not path.exists():
         raise KeysUnavailable(f"the passphrase file for {keys_path} does not exist: {path}")
-    passphrase = read_secret(path)
+    return read_passphrase_file(path, "the keys' passphrase")
+
+
+def read_passphrase_file(path: Path, source: str) -> bytes:
+    """Reads a passphrase like `read_secret`, and checks its length."""
+    passphrase = read_secret(path, source)
     if not 0 < len(passphrase) <= PASSPHRASE_BYTES_MAX:
-        raise KeysUnavailable(f"{path} does not contain a passphrase")
+        raise KeysUnavailable(
+            f"{source}: {path} does not contain a passphrase",
+            why=f"a passphrase has 1 to {PASSPHRASE_BYTES_MAX} bytes",
+            fix="write the passphrase to that file, as its only line",
+        )
     return passphrase
 
 
-def read_secret(path: Path) -> bytes:
-    """Reads a one-line secret. Raises `OperatorError` if unreadable or open to other users."""
-    return _read_private(path).removesuffix(b"\n").removesuffix(b"\r")
+def read_secret(path: Path, source: str) -> bytes:
+    """Reads a one-line secret. Raises `OperatorError` if unreadable or open to other users. The
+    error names `source`, which is the setting or argument that has the path."""
+    return _read_private(path, source).removesuffix(b"\n").removesuffix(b"\r")
 
 
 def load_node_keys(keys_path: Path, passphrase: bytes) -> NodeKeys:
@@ -323,15 +335,19 @@ def check_wallet_file(path: Path) -> None:
     _read_private(path)
 
 
-def _read_private(path: Path) -> bytes:
+def _read_private(path: Path, source: str = "a key file") -> bytes:
     try:
         if path.stat().st_mode & 0o077:
             raise InsecurePermissions(
-                f"{path} is accessible to other users", fix=f"chmod 600 {path}"
+                f"{source}: {path} is accessible to other users", fix=f"chmod 600 {path}"
             )
         return read_bounded(path, 2 * _KEYS_BYTES_MAX)
     except OSError as error:
-        raise KeysUnavailable(f"{path}: {error.strerror}") from None
+        raise KeysUnavailable(
+            f"{source}: cannot read {path}: {error.strerror}",
+            why="this file should hold a secret that is needed",
+            fix=f"check the path of {source}, and that this user may read the file",
+        ) from None
 
 
 def _encrypt(secrets: _Secrets, passphrase: bytes, limits: KdfLimits, random: Random) -> bytes:

@@ -31,9 +31,12 @@ def outgoing_proxy(config: NodeConfig) -> Proxy:
             )
     if path is None:
         return Proxy(url, exceptions)
-    credentials = read_secret(path)
+    credentials = read_secret(path, "outgoing.proxy_credentials_file")
     if not re.fullmatch(rb"[ -9;-~]+:[ -~]*", credentials):
-        raise InvalidSetting(f"{path} is malformed", fix="write one line in ASCII, USER:PASSWORD")
+        raise InvalidSetting(
+            f"outgoing.proxy_credentials_file: {path} is malformed",
+            fix="write one line in ASCII, USER:PASSWORD",
+        )
     return Proxy(url, exceptions, credentials.decode())
 
 

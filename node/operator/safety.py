@@ -8,15 +8,17 @@ import datetime as dt
 import ipaddress
 import os
 import re
+import stat
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 from chain.genesis import Member
 from ledger.authority import TREATING_ROLES
 from ledger.schema.identity import OrganizationEntry
 from node.health.warnings import NodeWarning
-from node.operator.config import NodeConfig, split_address
+from node.operator.config import NodeConfig, split_address, variable
 from node.operator.directory import Directory
 from node.operator.keys import ADMINISTRATOR_WALLET, PASSPHRASE, SERVICE_WALLET
 
@@ -30,13 +32,15 @@ _EXAMPLE: Final = re.compile(
 @dataclass(frozen=True, slots=True)
 class Installation:
     """A node's directory and settings, with the consortium's `members` as far as it knows them.
-    `certificate_expires_s` is the Unix time at which its API certificate expires, if it has one."""
+    `certificate_expires_s` is the Unix time at which its API certificate expires, if it has one.
+    `tls_key` is the file with that certificate's key, which a reload can change."""
 
     directory: Directory
     config: NodeConfig
     me: str
     members: Sequence[Member | OrganizationEntry]
     certificate_expires_s: float | None
+    tls_key: Path | None
     now_s: float
 
     def member(self) -> Member | OrganizationEntry | None:
@@ -65,6 +69,31 @@ def _passphrase(installation: Installation) -> Iterator[NodeWarning]:
                 "keys.passphrase_command in node.toml",
             )
             return
+
+
+def _readable_secrets(installation: Installation) -> Iterator[NodeWarning]:
+    """Checks the files with secrets whose mode does not keep the node from starting."""
+    directory, url = installation.directory, installation.config.gateway_database
+    files = {"api.tls_key": installation.tls_key}
+    if url is not None and url.has_password() and variable("gateway_database") not in os.environ:
+        files["the password in gateway.database"] = directory.config_path
+    for secret, path in files.items():
+        if path is not None and _is_readable_by_others(path, directory):
+            yield NodeWarning(
+                "keys.readable",
+                f"other users can read {secret}, in {path}",
+                f"make the node's user its owner, and run chmod 600 {path}",
+            )
+
+
+def _is_readable_by_others(path: Path, directory: Directory) -> bool:
+    try:
+        file, node_user = path.stat(), directory.path.stat().st_uid
+    except OSError:
+        return False  # It is being replaced, or else the next start or reload reports it.
+    # The node needs a group's right to read a file that belongs to root.
+    is_shared = file.st_uid == node_user and file.st_mode & stat.S_IRGRP
+    return bool(is_shared or file.st_mode & stat.S_IROTH)
 
 
 def _administrator(installation: Installation) -> Iterator[NodeWarning]:
@@ -136,6 +165,7 @@ def _address(installation: Installation) -> Iterator[NodeWarning]:
 
 _CHECKS: Final[tuple[Callable[[Installation], Iterator[NodeWarning]], ...]] = (
     _passphrase,
+    _readable_secrets,
     _administrator,
     _patient_systems,
     _certificate,

@@ -72,9 +72,10 @@ def monitor(
 
     def warnings() -> Iterator[NodeWarning]:
         expires_s = None if api.certificate is None else api.certificate.expires_s
+        tls_key = None if api.certificate is None else api.certificate.key_path
         known = members(backend.store.state)
         return safety_warnings(
-            Installation(directory, config, backend.me, known, expires_s, time.time())
+            Installation(directory, config, backend.me, known, expires_s, tls_key, time.time())
         )
 
     if not config.development:  # A test network is disposable.
@@ -105,7 +106,7 @@ def metrics_authorizer(token_file: Path | None) -> Callable[[str], bool]:
     bearer token in `token_file`. Without a file, the function accepts every request."""
     if token_file is None:
         return lambda _: True
-    token = read_secret(token_file).strip()
+    token = read_secret(token_file, "metrics.token_file").strip()
     if len(token) < TOKEN_BYTES_MIN or len(token.split()) > 1:
         raise InvalidSetting(
             f"metrics.token_file must contain one word of at least {TOKEN_BYTES_MIN} characters",

@@ -64,6 +64,7 @@ def certificate_for(
             serialization.NoEncryption(),
         )
     )
+    files.key.chmod(0o600)
     return files
 
 

@@ -53,12 +53,14 @@ class TlsFiles:
 @dataclass(frozen=True, slots=True)
 class Certificate:
     """A loaded TLS certificate with its key. `names` are the hosts for which it is valid, and
-    `expires_s` is the Unix time at which it expires. `fingerprint` is its SHA-256 hash in hex."""
+    `expires_s` is the Unix time at which it expires. `fingerprint` is its SHA-256 hash in hex.
+    `key_path` is the file from which its key was read."""
 
     context: ssl.SSLContext
     names: Sequence[str]
     expires_s: float
     fingerprint: str
+    key_path: Path
 
 
 class Runner:
@@ -266,13 +268,13 @@ def load_certificate(tls: TlsFiles) -> Certificate:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.set_alpn_protocols(["http/1.1"])
-    for path in (tls.certificate, tls.key):
+    for setting, path in (("api.tls_certificate", tls.certificate), ("api.tls_key", tls.key)):
         try:
             path.open("rb").close()  # OpenSSL would not say which file it cannot read.
         except OSError as error:
             raise InvalidSetting(
-                f"cannot read {path}: {error.strerror}",
-                fix="make the files in api.tls_certificate and api.tls_key readable by the node",
+                f"{setting}: cannot read {path}: {error.strerror}",
+                fix=f"check the path of {setting}, and make the file readable by the node",
             ) from None
     try:
         context.load_cert_chain(tls.certificate, tls.key)
@@ -285,7 +287,7 @@ def load_certificate(tls: TlsFiles) -> Certificate:
     _check_dates(leaf)
     fingerprint = leaf.fingerprint(SHA256()).hex()
     names = _names(leaf) or _LOOPBACK_NAMES  # Even the node's own commands sign in at some name.
-    return Certificate(context, names, leaf.not_valid_after_utc.timestamp(), fingerprint)
+    return Certificate(context, names, leaf.not_valid_after_utc.timestamp(), fingerprint, tls.key)
 
 
 def _check_dates(certificate: x509.Certificate) -> None:

@@ -53,8 +53,8 @@ def setting(table: str, lines: str) -> Change:
     return lambda: write(NODE, table, lines)
 
 
-def certificate(*days: int) -> None:
-    Authority(Path("authority")).issue(NODE.path, "localhost", days=days)
+def certificate(*days: int, mode: int = 0o600) -> None:
+    Authority(Path("authority")).issue(NODE.path, "localhost", days=days).key.chmod(mode)
     write(NODE, "api", TLS)
 
 
@@ -90,6 +90,8 @@ def test_a_safe_node_passes_and_the_skipped_checks_are_named(medlock: Terminal) 
         ),
         (lambda: certificate(-1, 5), "api.certificate"),
         (lambda: certificate(-2, -1), "api.certificate"),
+        (lambda: certificate(-1, 90, mode=0o644), "keys.readable"),
+        (lambda: certificate(-1, 90, mode=0o640), "keys.readable"),
         (NODE.last_backup_path.unlink, "backup.missing"),
     ],
 )
@@ -128,6 +130,74 @@ def test_a_node_that_cannot_start_fails_both(
     assert (validated.code, validated.error["number"]) == (3, number)
     exit_code, codes = found(medlock)
     assert (exit_code, codes.count(validated.error["code"])) == (3, 1)
+
+
+@pytest.mark.parametrize(
+    ("url", "mode", "is_exposed"),
+    [
+        ("medlock:secret@127.0.0.1:1/medlock", 0o644, True),
+        ("127.0.0.1:1/medlock?user=medlock&password=secret", 0o644, True),
+        ("medlock:secret@127.0.0.1:1/medlock", 0o600, False),
+        ("medlock@127.0.0.1:1/medlock", 0o644, False),
+    ],
+)
+def test_a_database_password_that_others_can_read_is_found(
+    medlock: Terminal, url: str, mode: int, *, is_exposed: bool
+) -> None:
+    write(NODE, "gateway", f'database = "postgresql://{url}"')
+    NODE.config_path.chmod(mode)
+    warnings = medlock.run("config", "validate", "--dir", "node").err
+    assert ("keys.readable" in warnings, "secret" in warnings) == (is_exposed, False)
+
+
+def test_a_password_in_the_environment_is_not_in_the_file(
+    medlock: Terminal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("MEDLOCK_GATEWAY_DATABASE", "postgresql://medlock:secret@127.0.0.1:1/a")
+    NODE.config_path.chmod(0o644)
+    assert "keys.readable" not in medlock.run("config", "validate", "--dir", "node").err
+
+
+@pytest.mark.parametrize("state", ["missing", "a folder", "public"])
+@pytest.mark.parametrize(
+    ("name", "others"),
+    [
+        ("metrics.token_file", 'listen = "127.0.0.1:0"'),
+        ("oidc.client_secret_file", 'issuer = "https://127.0.0.1:1"\nclient_id = "medlock"'),
+        ("outgoing.proxy_credentials_file", 'proxy = "http://127.0.0.1:1"'),
+        ("storage.objects_credentials_file", 'objects = "https://127.0.0.1:1/medlock"'),
+        ("keys.passphrase_file", ""),
+    ],
+)
+def test_the_error_for_a_secret_names_its_setting(
+    medlock: Terminal, name: str, others: str, state: str
+) -> None:
+    table, key = name.split(".")
+    path = Path("the-secret").resolve()
+    if state == "a folder":
+        path.mkdir(mode=0o700)
+    elif state == "public":
+        path.touch()
+        path.chmod(0o644)
+    write(NODE, table, f'{key} = "{path}"\n{others}'.strip())
+    error = medlock.run("config", "validate", "--dir", "node", "--json").error
+    assert name in error["cause"]
+    assert table == "keys" or "passphrase" not in error["cause"] + error["why"] + error["fix"]
+
+
+@pytest.mark.parametrize(
+    ("command", "source"),
+    [
+        (("backup", "verify", "file", "--passphrase-file", "empty"), "--passphrase-file"),
+        (("node", "change-passphrase", "empty", "--dir", "node"), "FILE"),
+    ],
+)
+def test_the_error_for_a_passphrase_argument_names_no_setting(
+    medlock: Terminal, command: tuple[str, ...], source: str
+) -> None:
+    Path("empty").touch(0o600)
+    error = medlock.run(*command, "--json").error
+    assert (source in error["cause"], "keys.passphrase_file" in error["fix"]) == (True, False)
 
 
 def test_all_problems_are_listed_at_once(medlock: Terminal) -> None:

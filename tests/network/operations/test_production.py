@@ -111,6 +111,13 @@ def test_status_and_doctor_agree_on_what_is_unsafe(node: Directory, tmp_path: Pa
         medlock("node", "reload", *here)
         assert warnings() == unsafe | others
         medlock("config", "validate", *here)
+        renewed = shutil.copy(node.path / "api.key", node.path / "renewed.key")
+        Path(renewed).chmod(0o644)
+        write(node, "api", 'tls_key = "renewed.key"')
+        medlock("node", "reload", *here)
+        assert warnings() == unsafe | others | {"keys.readable"}
+        Path(renewed).chmod(0o600)
+        assert warnings() == unsafe | others
 
     vault = (node.keys_path / "passphrase").rename(tmp_path / "vault")
     write(node, "keys", f'passphrase_command = ["sh", "-c", "cat {vault}; exit 1"]')
