@@ -33,7 +33,7 @@ from node.operator.keys import (
     SERVICE_WALLET,
     check_new_passphrase,
     decrypt_node_keys,
-    find_passphrase,
+    read_passphrase_file,
 )
 from node.operator.last_backup import key_files, record_backup
 
@@ -63,7 +63,7 @@ def create(file: Path, path: Path, passphrase_file: Path) -> None:
     fetches them from the other members. If the gateway's database fails, the command saves the
     rest, and exits with code 1.
     """
-    directory, passphrase = Directory(path), find_passphrase(file, passphrase_file)
+    directory, passphrase = Directory(path), _passphrase(passphrase_file)
     config = directory.load_config({}, os.environ).config
     if file.exists():
         raise InvalidArgument(f"{file} already exists", fix="choose a new file name")
@@ -105,7 +105,7 @@ def verify(
     file: Path, passphrase_file: Path, path: Path | None, api: str | None, timeout_s: float
 ) -> None:
     """Decrypt the backup FILE and the keys in it, without writing anything."""
-    found = backups.read_backup(file, find_passphrase(file, passphrase_file))
+    found = backups.read_backup(file, _passphrase(passphrase_file))
     keys, outdated = _open_keys(found), set[str]()
     if path is not None:
         directory = Directory(path)
@@ -144,7 +144,7 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
     The restored node fetches the chain from the other members, and abstains until voting is safe.
     Never start the original node again.
     """
-    found = backups.read_backup(file, find_passphrase(file, passphrase_file))
+    found = backups.read_backup(file, _passphrase(passphrase_file))
     directory = Directory(path)
     if gateway_only:
         config = directory.load_config({}, os.environ).config
@@ -204,7 +204,7 @@ def export_passphrase(file: Path, output: Path, passphrase_file: Path) -> None:
     """
     if output.exists():
         raise InvalidArgument(f"{output} already exists", fix="choose a new file name")
-    found = backups.read_backup(file, find_passphrase(file, passphrase_file))
+    found = backups.read_backup(file, _passphrase(passphrase_file))
     write_atomically(output, found.passphrase + b"\n")
     advice = f"Next: give the passphrase in {output} to your secret manager, and delete the file."
     print_document({"file": str(output)}, advice)
@@ -299,3 +299,7 @@ def _print(content: Backup, advice: str) -> None:
     document["unfinished_jobs"] = content.unfinished_jobs
     shown = {"created": format_time(content.time_ms), "files": ", ".join(content.files)}
     print_document(document, f"{lines(shown | counts)}\n{advice}")
+
+
+def _passphrase(file: Path) -> bytes:
+    return read_passphrase_file(file, "--passphrase-file")
