@@ -22,6 +22,7 @@ from chain.lineage import Checkpoint
 from chain.ownership import owned
 from chain.receipt import Verified
 from client import endpoints
+from client.answers import add_answer, consenting_id
 from client.api import Client, Submitted, decode, http_session
 from client.builder import Network, Provision, TransactionBuilder
 from client.bundle import read_entries
@@ -55,10 +56,10 @@ from client.transport import DOWNLOAD_BYTES_MAX, RetryPolicy, Transport
 from client.verifier import NotVerified, verify_receipt
 from client.wallets.wallet import Wallet
 from client.writing import category_target
-from ledger.ids import RANDOM_BYTES, new_record_id
+from ledger.ids import RANDOM_BYTES, new_record_id, owner_of
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.discovery import DiscoverySet
-from ledger.schema.fields import Purpose
+from ledger.schema.fields import Effect, Purpose
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX, RecallClass
 
@@ -327,6 +328,22 @@ class WalletClient(Client):
         with self._resume(None, "revocation", consent) as write:
             builder = self.builder()
             builder.add(ConsentRevoke(consent))
+            return await self._commit_once(builder, write)
+
+    async def decide_request(self, request: bytes, effect: Effect) -> Submitted:
+        """Permits an access request on its own terms, or denies it, as a patient or proxy. The
+        answer replaces the asker's permissions for the requested purposes."""
+        _check_id(request, "request", "the `id` of an item of endpoints.REQUESTS")
+        listed = self.items(endpoints.REQUESTS, owner_of(request))
+        entry = {asked.id: asked.entry async for asked in listed}.get(request)
+        if entry is None:
+            raise UsageError(
+                "access.unknown", "no access request has this ID", "list endpoints.REQUESTS"
+            )
+        with self._resume(None, "answer", request, effect) as write:
+            builder = self.builder()
+            patient = await consenting_id(self, self.wallet.principal, owner_of(request))
+            await add_answer(self, builder, request, entry, Provision(effect), patient=patient)
             return await self._commit_once(builder, write)
 
     async def open_recall(

@@ -29,12 +29,11 @@ from cli.output import one_line, print_document, print_list
 from cli.records.bundle_submission import ledger_ms
 from cli.session import Session, member_command, personal_command
 from client import endpoints
+from client.answers import Answer, add_answer, consenting_id
 from client.builder import Provision
-from client.consents import add_grant
 from client.models.patients import ListedAccess
 from client.wallets.wallet import Wallet
-from ledger.identity.proxies import is_active
-from ledger.ids import organization_owner, owner_of
+from ledger.ids import owner_of
 from ledger.schema.consent import (
     AccessDecide,
     AccessDispute,
@@ -167,63 +166,49 @@ async def decide(  # noqa: PLR0913 - one parameter per option
     """Permit or deny an access request.
 
     --permit grants a consent in the same transaction. The consent's purposes, categories and expiry
-    default to those of the request. An auditor can decide only a signed request, and cannot change
-    its terms.
+    default to those of the request. A patient's or proxy's answer replaces the permissions that the
+    organization and its staff have for the requested purposes. An auditor can decide only a signed
+    request, and cannot change its terms.
     """
     until_ms = await expiry.resolve(session)
     entry = (await session.find(endpoints.REQUESTS, request, "request")).entry
-    builder, granted = session.api.builder(), None
-    is_approval = effect == "permit" and session.wallet.kind == "auditor"
-    if is_approval:
-        if clinician or purposes or categories or until_ms is not None or standing:
-            cause = "a signed request can be permitted only on its own terms"
-            raise InvalidArgument(cause, fix="pass only --permit, or deny the request")
-        granted = builder.approve_signed(request, entry)
-    elif effect == "permit":
-        patient = await _consenting_id(session, owner_of(request))
-        links = (await session.api.get(endpoints.IDENTITY, patient)).linked
-        own = {
-            pair.linked: pair.own
-            for link in links
-            if link.id == owner_of(request)
-            for pair in link.categories
-        }
-        provision = Provision(
-            "permit",
-            purposes or entry.purposes,
-            await session.categories(patient, categories)
-            or tuple(own.get(category, category) for category in entry.categories),
-            valid_until_ms=until_ms or entry.valid_until_ms,
+    api, builder = session.api, session.api.builder()
+    if session.wallet.kind != "auditor":
+        patient = await consenting_id(api, session.wallet.principal, owner_of(request))
+        covered = await session.categories(patient, categories)
+        terms = Provision(effect, purposes, covered, valid_until_ms=until_ms)
+        answer = await add_answer(
+            api,
+            builder,
+            request,
+            entry,
+            terms,
+            patient=patient,
+            clinician=clinician,
+            standing=standing,
         )
-        grantee = clinician or organization_owner(entry.organization)
-        granted = await add_grant(
-            session.api, builder, patient, grantee, provision, standing=standing
-        )
-    if not is_approval:
-        builder.add(AccessDecide(request, effect, granted))
+    elif effect == "deny":
+        builder.add(AccessDecide(request, effect, None))
+        answer = Answer(None, [])
+    elif clinician or purposes or categories or until_ms is not None or standing:
+        cause = "a signed request can be permitted only on its own terms"
+        raise InvalidArgument(cause, fix="pass only --permit, or deny the request")
+    else:
+        answer = Answer(builder.approve_signed(request, entry), [])
     made = await session.submit(
-        builder, request=request, effect=effect, organization=entry.organization, consent=granted
+        builder,
+        request=request,
+        effect=effect,
+        organization=entry.organization,
+        consent=answer.consent,
+        revoked=[consent.hex() for consent in answer.revoked],
     )
-    text = (
-        f"{entry.organization}: {'permitted' if granted else 'denied'} at height {made['height']}"
-    )
-    print_document(made, f"{text}\nconsent {granted.hex()}" if granted else text)
-
-
-async def _consenting_id(session: Session, patient: bytes) -> bytes:
-    """Returns the ID under which this wallet signs a consent that is to cover `patient`."""
-    api, own = session.api, session.wallet.principal
-    governors = (await api.get(endpoints.PRINCIPAL, patient)).governors
-    if own in governors:
-        return own
-    at_ms = await ledger_ms(api)
-    appointing = {
-        appointed.patient
-        async for appointed in api.items(endpoints.APPOINTMENTS, own)
-        if is_active(appointed.appointment, at_ms)
-        and "consent" in appointed.appointment.permissions
-    }
-    return next((governor for governor in governors if governor in appointing), patient)
+    outcome = "permitted" if answer.consent else "denied"
+    lines = [f"{entry.organization}: {outcome} at height {made['height']}"]
+    if answer.consent:
+        lines.append(f"consent {answer.consent.hex()}")
+    lines += [f"revoked {consent.hex()}" for consent in answer.revoked]
+    print_document(made, "\n".join(lines))
 
 
 @access.command()
