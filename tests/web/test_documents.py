@@ -17,6 +17,7 @@ CDA = b"""<ClinicalDocument><component><structuredBody><section><title>Plan</tit
 <text><content revised="delete">9</content> 8 mg</text><entry><text>Negated</text></entry></section>
 <section><title>Diet</title></section></structuredBody></component></ClinicalDocument>"""
 GIF = b"GIF89a\1\0\1\0\x80\0\0\0\0\0\xff\xff\xff,\0\0\0\0\1\0\1\0\0\2\2D\1\0;"
+STYLED = b"<style>.old {text-decoration: line-through}</style>Warfarin <b class=old>10 mg</b> 5 mg"
 DOWNLOADS = {
     "Report": ("application/pdf", b"%PDF-1.4", ".pdf"),
     "Drawing": ("image/svg+xml", SVG, ".bin"),
@@ -51,6 +52,7 @@ def test_patients_and_clinicians_open_documents_and_nothing_in_them_runs(
         "Linked": ({"url": binary}, "Went home."),
         "Page": (inline("text/html", HTML), "Give 5 µg if K < 3 or Na > 150"),
         "CDA": (inline("application/xml", CDA), "Plan [crossed out: 9] 8 mg Diet"),
+        "Styled": (inline("text/html", STYLED), "hidden or crossed out.] Warfarin 10 mg 5 mg"),
         "Word": (inline("text/html", b"<meta charset='windows-1252'>6 \xb5g"), "6 µg"),
         "Notepad": (inline("text/plain", "7 µg".encode("utf-16")), "7 µg"),
         "Reversed": (inline("text/plain", "Give \u202e15 mg".encode()), "Give 15 mg"),

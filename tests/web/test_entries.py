@@ -107,6 +107,10 @@ def test_agrees_with_the_gateway_on_dosages(page: Page) -> None:
         assert "every 1 day" not in str(lines)
 
 
+DOSES = "<span class='old'>10 mg</span> 5 mg"
+STYLED = "[In the original, some of this text may be hidden or crossed out.]"
+
+
 @pytest.mark.parametrize(
     ("markup", "words"),
     [
@@ -119,6 +123,18 @@ def test_agrees_with_the_gateway_on_dosages(page: Page) -> None:
         ("<input type=checkbox>HIV <input checked type='radio'>Gout", "☐ HIV ☑ Gout"),
         ("<![CDATA[a <b or c> d]]>", "a <b or c> d"),
         ("Give &#x202e;15 mg", "Give 15 mg"),
+        ("<span class='strikethrough'>50</span> 5 mg", "[crossed out: 50] 5 mg"),
+        (f"<style>.old {{text-decoration: line-through}}</style>{DOSES}", f"{STYLED} 10 mg 5 mg"),
+        (f"{DOSES}<LINK href=a.css REL='Stylesheet'>", f"{STYLED} 10 mg 5 mg"),
+        (f"<?xml-stylesheet href='a.css'?>{DOSES}", f"{STYLED} 10 mg 5 mg"),
+        ("<span hidden>10 mg</span> 5 mg", f"{STYLED} 10 mg 5 mg"),
+        ("<span style='DISPLAY : none'>10 mg</span> 5 mg", f"{STYLED} 10 mg 5 mg"),
+        ("<span style='visibility:hidden'>10 mg</span> 5 mg", f"{STYLED} 10 mg 5 mg"),
+        ("<span style='font-size:0px'>10 mg</span> 5 mg", f"{STYLED} 10 mg 5 mg"),
+        ("<template>10 mg</template> 5 mg", f"{STYLED} 10 mg 5 mg"),
+        (DOSES, "10 mg 5 mg"),
+        ("<p title='a hidden b' style='overflow:hidden;font-size:0.9em'>hidden</p>", "hidden"),
+        ("<!-- <style></style> --><input type=hidden>5 mg", "5 mg"),
     ],
 )
 def test_markup_keeps_its_meaning_as_text(page: Page, markup: str, words: str) -> None:

@@ -15,7 +15,10 @@ const TYPE_SUFFIX =
   /(Age|Boolean|Code|CodeableConcept|Coding|Date|DateTime|Decimal|Integer|Period|Quantity|Range|Ratio|Reference|String|Timing)$/;
 const CODED = /^(category|criticality|gender|intent|priority|severity|status|type|use)$/;
 const UNLABELED = ["detail", "code", "display", "description", "text", "value", "status"];
-const STRUCK = /line-through|revised=.delete/;
+const STRUCK = /line-through|strikethrough|revised=.delete/;
+const HIDING_STYLE =
+  /display\s*:\s*none|visibility\s*:\s*(hidden|collapse)|(opacity|font-size)\s*:\s*0(\.0+)?(?![.\d])/;
+const QUOTED = /"[^"]*"|'[^']*'/g;
 const UNSEEN = /<!--.*?(?:-->|$)|<(script|style)\b[^<>]*(?<!\/)>.*?(?:<\/\1\s*>|$)/gis;
 const TAG = /<(\/?)([a-z!?][\w:-]*)(?=[\s/>])((?:"[^"<]*"|'[^'<]*'|[^<>"'])*)>/gi;
 /** Any other element starts a line, so that two numbers never run together. */
@@ -45,11 +48,20 @@ function labelOf(element) {
   );
 }
 
+/** Returns whether a tag hides its element or loads a style sheet. @type {(...parts: string[]) => boolean} */
+function mayHide(name, attributes) {
+  if (name === "link") return attributes.includes("stylesheet");
+  if (name === "?xml-stylesheet" || name === "template") return true;
+  return HIDING_STYLE.test(attributes) || /\shidden(?![\w-])/.test(attributes.replace(QUOTED, ""));
+}
+
 /**
- * Returns the text of untrusted HTML or CDA. The browser's parser sees it only once no "<" is left,
- * to decode its character references. @param {string} markup
+ * Returns the text of untrusted HTML or CDA, below a warning if styles may change what it says. The
+ * browser's parser sees it only once no "<" is left, to decode its character references.
+ * @param {string} markup
  */
 export function wordsOf(markup) {
+  let isStyled = false;
   const struck = { name: "", depth: 0 };
   /** Brackets the outermost element that is crossed out. @type {(...parts: string[]) => string} */
   function bracket(slash, name, attributes) {
@@ -64,6 +76,7 @@ export function wordsOf(markup) {
   }
   /** @type {(...parts: string[]) => string} */
   function replacement(slash, name, attributes) {
+    isStyled ||= mayHide(name, attributes);
     if (name === "input" && /checkbox|radio/.test(attributes))
       return /\schecked\b/.test(attributes) ? "☑ " : "☐ ";
     if (/^(br|hr|img|input)$/.test(name)) return "\n";
@@ -73,13 +86,17 @@ export function wordsOf(markup) {
   }
   const escaped = markup
     .replace(/<!\[CDATA\[(.*?)(?:\]\]>|$)/gs, (_, literal) => literal.replaceAll("<", "&lt;"))
-    .replace(UNSEEN, "")
+    .replace(UNSEEN, (_, name) => {
+      isStyled ||= name?.toLowerCase() === "style";
+      return "";
+    })
     .replace(TAG, (_, slash, name, rest) =>
       replacement(slash, name.toLowerCase(), rest.toLowerCase()),
     )
     .replace(/\n\s*\n/g, "\n")
     .replaceAll("<", "&lt;");
-  return new DOMParser().parseFromString(escaped.trim(), "text/html").body.textContent ?? "";
+  const words = new DOMParser().parseFromString(escaped.trim(), "text/html").body.textContent ?? "";
+  return isStyled && words ? `[${t("document.styled")}]\n${words}` : words;
 }
 
 /** @param {unknown} value @param {string} name */
