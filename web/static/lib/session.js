@@ -35,6 +35,8 @@ export class Session {
   organizations = [];
   /** True for staff who signed in with their organization's identity provider. */
   isLeased = false;
+  /** Whether an answer has come from this device's copy, which may be old. */
+  hasUsedCopy = false;
   /** Encrypts this tab's storage if the wallet does not outlast a reload. @type {Bytes | null} */
   storageKey = null;
 
@@ -282,6 +284,7 @@ export class Session {
         await stored("answers", (store) => store.delete(key));
       const sealed = isUnreachable(error) && (await stored("answers", (store) => store.get(key)));
       if (!sealed) throw error;
+      this.hasUsedCopy = true;
       return decrypt(secret, sealed, utf8(path));
     }
   }

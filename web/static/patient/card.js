@@ -20,8 +20,11 @@ export default patientPage({
   name: "card",
   permission: "read",
   load,
-  answer: ({ entries, isCovered }) =>
-    isCovered ? t("patient.card.answer", { count: entries.length }) : t("patient.card.not_covered"),
+  answer({ entries, isCovered }, { session }) {
+    if (!isCovered) return t("patient.card.not_covered");
+    if (!entries.length && session.hasUsedCopy) return t("patient.card.empty_copy");
+    return t("patient.card.answer", { count: entries.length });
+  },
   Body,
 });
 

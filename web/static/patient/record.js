@@ -21,11 +21,13 @@ export default patientPage({
   name: "record",
   permission: "read",
   load: wholeRecordOf,
-  answer: (entries, patient) =>
-    t(`patient.record.${patient.isLimited ? "answer_part" : "answer"}`, {
+  answer(entries, patient) {
+    if (!entries.length && patient.session.hasUsedCopy) return t("patient.record.empty_copy");
+    return t(`patient.record.${patient.isLimited ? "answer_part" : "answer"}`, {
       count: entries.length,
       authors: listed([...new Set(entries.map((entry) => authorOf(patient, entry)))]),
-    }),
+    });
+  },
   Body,
 });
 
