@@ -25,6 +25,7 @@ from tests.web.patients import CACHED_SIZES, Patient, go, own_device, press, sho
 
 KEY = new_category_key(CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3), random_bytes)
 ID = content_id_of(KEY, "test", b"o" * 32, 2)
+ERASED = {False: ("--category", "emergency-summary"), True: ()}
 UNREADABLE = "content.does_not_open"
 OPEN = """async ([sealed, id, key]) => {
     const {fromHex, hex} = await import("/app/lib/bytes.js");
@@ -202,6 +203,26 @@ def test_unvisited_card_and_record_open_offline(patient: Patient, devices: Devic
     expect(page.get_by_role("img", name="The code of your card")).to_be_visible()
     go(page, "My record")
     shows(page, "has 7 entries", "(INR): 2.4")
+
+
+@pytest.mark.parametrize("is_empty", [False, True])
+def test_a_saved_copy_never_claims_that_there_is_none(
+    patient: Patient, devices: Devices, *, is_empty: bool
+) -> None:
+    erasure = patient.do("erasure", "request", *ERASED[is_empty])["erasure"]
+    patient.consortium.do("hospital-a-administrator", "erasure", "approve", erasure)
+    claims = ["Your record has no entries" if is_empty else "No current allergies are recorded"]
+    page = own_device(patient, devices, "patient/record", service_workers="allow")
+    shows(page, *claims)
+    wait_until_cached(page)
+    devices.proxy().is_down = True
+    page.reload()
+    page.get_by_label("Your passphrase").fill(patient.consortium.passphrase)
+    page.keyboard.press("Enter")
+    shows(page, "You are offline", "This does not mean that there are none")
+    expect(page.get_by_text(claims[0])).to_have_count(0)
+    go(page, "Emergency card")
+    shows(page, "The copy on this device has no entries")
 
 
 def test_an_erasure_reaches_the_copies_on_the_device(patient: Patient, devices: Devices) -> None:

@@ -69,7 +69,8 @@ export function Opened({ patient, listed, kinds, show }) {
         setState({ items: [...items], total: listed.length, isWhole: false });
         shownMs = performance.now();
       }
-      const isWhole = !patient.appointment && patient.links?.length === patient.governed.length;
+      const hasAllIds = patient.links?.length === patient.governed.length;
+      const isWhole = hasAllIds && !patient.appointment && !patient.session.hasUsedCopy;
       if (isShown) setState({ items, total: listed.length, isWhole });
     })();
     return () => (isShown = false);
