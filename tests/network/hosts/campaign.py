@@ -12,6 +12,7 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from tests.network.hosts.budget import rounds_within
 from tests.network.hosts.consortium import Consortium, Host, founded
 from tests.network.hosts.faults import INJECT
 from tests.network.hosts.history import FAULTS, LOSSES, PROTOCOLS, History
@@ -43,7 +44,7 @@ def inject_faults(
     history = workload.history
     rounds = max(1, minutes // ROUND_MINUTES)
     turn_s = minutes * 60 / rounds / len(FAULTS)
-    for number in range(rounds):
+    for number in rounds_within(rounds, minutes):
         for host in hosts:
             host.take_snapshot()
         for kind in rng.sample(FAULTS, len(FAULTS)):

@@ -24,6 +24,8 @@ GLN = "9521141000014"
 GTIN = "09521141101018"
 TIMEOUT_S = 15
 """Shorter than many faults, so that a retry can overtake its first attempt."""
+EMERGENCY_NOTICE = "search.emergency"
+"""Every search in an emergency has this warning, so it excuses no gap in the emergency summary."""
 
 
 class WrongResponseError(Exception):
@@ -39,6 +41,10 @@ def commissioning(serial: str) -> Any:
     (event,) = document["epcisBody"]["eventList"]
     event["epcList"] = [f"https://id.gs1.org/01/{GTIN}/21/{serial}"]
     return document
+
+
+def codes_of(outcome: Any) -> set[str]:
+    return {issue["details"]["coding"][0]["code"] for issue in outcome["issue"]}
 
 
 class Client:
@@ -68,14 +74,18 @@ class Client:
     def read(self, reference: str, purpose: str) -> Any:
         return self._request(f"/fhir/R4/{reference}", {"Purpose-Of-Use": purpose})[0]
 
-    def search(self, query: str) -> Iterator[Any]:
+    def search(self, query: str, purpose: str | None = None) -> Iterator[Any]:
+        """Yields the matches. Raises OSError if the node warns that some may be missing."""
+        headers = {} if purpose is None else {"Purpose-Of-Use": purpose}
         url: str | None = f"/fhir/R4/{query}&_count=100"
         while url is not None:
-            bundle, _ = self._request(url, {})
+            bundle, _ = self._request(url, headers)
             for entry in bundle.get("entry", []):
-                if entry["resource"]["resourceType"] == "OperationOutcome":
+                resource = entry["resource"]
+                if resource["resourceType"] != "OperationOutcome":
+                    yield resource
+                elif codes_of(resource) != {EMERGENCY_NOTICE}:
                     raise OSError(f"incomplete search: {entry}")
-                yield entry["resource"]
             url = next((each["url"] for each in bundle["link"] if each["relation"] == "next"), None)
 
     def commission(self, serial: str) -> None:

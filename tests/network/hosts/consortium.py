@@ -1,5 +1,6 @@
 """Four hosts on which an ordinary user founds a consortium by the operator's guide."""
 
+import json
 import logging
 import os
 import re
@@ -14,10 +15,10 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from node.health.condition import RECENT_S
 from testnet.transcript import Shell, console_blocks
 from tests.network.faults.namespaces import address, connected_namespaces, namespace_of
 from tests.network.harness import NODES
+from tests.network.hosts import budget
 from tests.network.transcript import ROOT
 from tests.support import databases
 from tests.support.certificates import Authority, certificate_for
@@ -39,6 +40,7 @@ api.trusted_proxies = ["127.0.0.1"]
 p2p.listen = "0.0.0.0:7071"
 keys.passphrase_file = "{passphrase}"
 storage.reserve_bytes = 0
+storage.quota_bytes = {quota_bytes}
 gateway.patient_systems = ["urn:example:mrn"]
 hl7v2.listen = "0.0.0.0:{mllp_port}"
 hl7v2.senders.admissions.certificate = "{sender}"
@@ -86,7 +88,7 @@ class Host:
         self.member = member
         self.venv = "venv"
         self.directory = home / member
-        self.snapshots: list[Path] = []
+        self.snapshot = home / f"{member}.snapshot"
         self.name = f"node.{member}.example"
         self.url = url_of(member)
         self._preload = FAKETIME if own_clock else ""
@@ -139,7 +141,21 @@ class Host:
         self.node.wait()
 
     def wait_until_ready(self, patience_s: float = PATIENCE_S) -> None:
-        patiently(partial(self.medlock, "status --wait --timeout 15"), patience_s)
+        patiently(self.check_ready, patience_s)
+
+    def check_ready(self, wait_s: int = 30) -> None:
+        """Logs the node's height and raises OSError, unless it becomes ready within `wait_s`."""
+        try:
+            self.medlock(f"status --wait --timeout {wait_s}")
+        except OSError:
+            log.info("waiting for %s at height %s", self.member, self._height())
+            raise
+
+    def _height(self) -> str:
+        try:
+            return str(json.loads(self.medlock("status --json --timeout 5"))["height"])
+        except (OSError, KeyError) as error:
+            return f"unknown ({error})"
 
     def check_listening(self) -> None:
         """Raises OSError unless the node's API accepts connections."""
@@ -147,12 +163,13 @@ class Host:
         socket.create_connection((self.name, 7070), timeout=1).close()
 
     def take_snapshot(self) -> None:
-        """Copies the running node's directory as of one instant, as a storage system does."""
-        snapshot = self.home / f"{self.member}.snapshot-{len(self.snapshots)}"
+        """Copies the running node's directory as of one instant, as a storage system does. The copy
+        replaces the previous one."""
+        if self.snapshot.exists():
+            shutil.rmtree(self.snapshot)
         os.killpg(self.node.pid, signal.SIGSTOP)
-        subprocess.run(["cp", "--archive", self.directory, snapshot], check=True)
+        subprocess.run(["cp", "--archive", self.directory, self.snapshot], check=True)
         os.killpg(self.node.pid, signal.SIGCONT)
-        self.snapshots.append(snapshot)
 
     def back_up(self) -> None:
         self.medlock(f"backup create {self.member}.backup --passphrase-file for-backups")
@@ -162,16 +179,17 @@ class Host:
         self.node.wait()
         shutil.rmtree(self.directory)
 
-    def restore_snapshot(self, snapshot: Path) -> None:
+    def restore_snapshot(self) -> None:
         """Follows "Restore a snapshot" in the runbooks, up to the start."""
-        subprocess.run(["cp", "--archive", snapshot, self.directory], check=True)
+        subprocess.run(["cp", "--archive", self.snapshot, self.directory], check=True)
         self.medlock("votes forget")
 
     def restore_backup(self) -> None:
         """Follows "Replace a lost disk" in the runbooks, up to the start."""
         self.medlock(f"backup restore {self.member}.backup --passphrase-file for-backups")
         other = next(member for member in NODES if member != self.member)
-        patiently(partial(self.medlock, f"node find-peers --api {url_of(other)}"))
+        for command in ("node find-peers", "chain import"):
+            patiently(partial(self.medlock, f"{command} --api {url_of(other)}"))
 
     def set_clock(self, offset_s: int) -> None:
         """Makes the wall clock of this host's processes jump within a second or two."""
@@ -219,9 +237,8 @@ class Consortium(Shell):
             self.hosts[member].name_custodians()
 
     def wait_until_ready(self) -> None:
-        # On an idle chain, a node that has lost two proposals in a row stays unready for this long.
         for host in self.hosts.values():
-            host.wait_until_ready(RECENT_S + PATIENCE_S)
+            host.wait_until_ready()
 
     def _guide(self) -> str:
         text = (ROOT / "docs" / "operating.md").read_text("utf-8")
@@ -240,6 +257,7 @@ class Consortium(Shell):
         settings = SETTINGS.format(
             url=host.url,
             passphrase=self.folder / "passphrase",
+            quota_bytes=budget.NODE_BYTES_MAX,
             mllp_port=MLLP_PORT,
             sender=self.sender.certificate,
         )
@@ -263,11 +281,12 @@ def founded(folder: Path, *, own_clocks: bool = True) -> Iterator[Consortium]:
     assert os.getpid() == 1, "this module changes mounts and links: use `scripts/campaign`"
     console = logging.StreamHandler()
     console.setLevel(logging.INFO)
-    handlers = (console, logging.FileHandler(folder / "history.log"))
+    history = budget.history_path(folder)
+    history.parent.mkdir(parents=True, exist_ok=True)
+    handlers = (console, logging.FileHandler(history))
     logging.basicConfig(level=logging.DEBUG, format="%(asctime)s %(message)s", handlers=handlers)
-    # Named namespaces and libfaketime would leave files in these folders.
-    for path in ("/run/netns", "/dev/shm"):
-        subprocess.run(["mount", "--types", "tmpfs", "tmpfs", path], check=True)
+    for mount in budget.tmpfs_mounts():
+        subprocess.run(mount, check=True)
     with connected_namespaces() as switch:
         switch.connect_clients()
         consortium = Consortium(folder / "home", own_clocks=own_clocks)

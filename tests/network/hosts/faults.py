@@ -63,11 +63,10 @@ def clock_jump(victims: list[Host], rng: Random, repairs: ExitStack) -> str:
 
 def restore(victims: list[Host], rng: Random, repairs: ExitStack) -> str:
     (host,) = victims
-    snapshot = rng.choice(host.snapshots)
     host.lose_disk()
-    host.restore_snapshot(snapshot)
+    host.restore_snapshot()
     _start_cut_off(host, rng, repairs)
-    return snapshot.suffix[1:]
+    return "this round's snapshot"
 
 
 def wipe(victims: list[Host], rng: Random, repairs: ExitStack) -> str:

@@ -11,12 +11,16 @@ import tempfile
 from pathlib import Path
 
 from tests.network.faults.namespaces import unavailable
+from tests.network.hosts import budget
 from tests.network.hosts.consortium import FAKETIME
 from tests.network.hosts.upgrade.next_release import write_next_release
 from tests.network.transcript import NOT_IN_A_CLONE, ROOT
 from tests.support.programs import UV
 
 ISOLATED = ("unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child")
+PARENT = Path("/tmp")
+"""Where the campaign's folder is. Not in TMPDIR, because another user needs access."""
+ROLLING_MINUTES = 20
 
 
 def install(folder: Path, *, next_release: bool = False) -> None:
@@ -41,16 +45,20 @@ def main() -> None:
         sys.exit(reason)
     if FAKETIME is None or not all(map(shutil.which, ("nft", "nginx", "psql"))):
         sys.exit("A program is missing: apt-get install libfaketime nftables nginx postgresql")
-    # Not in TMPDIR, because another user needs access.
-    folder = Path(tempfile.mkdtemp(prefix="medlock-hosts-", dir="/tmp"))
+    budget.check_free_space(PARENT)
+    folder = Path(tempfile.mkdtemp(prefix=budget.FOLDER_PREFIX, dir=PARENT))
     folder.chmod(0o755)
     install(folder)
     module, *arguments = sys.argv[1:]
     if module == "upgrade.campaign":
         install(folder / "next", next_release=True)
+        minutes = ROLLING_MINUTES
+    else:
+        minutes = int(arguments[0])
     campaign = (sys.executable, "-m", f"tests.network.hosts.{module}", str(folder), *arguments)
-    if subprocess.run([*ISOLATED, *campaign], check=False).returncode != 0:
-        sys.exit(f"The nodes' directories and logs are in {folder}.")
+    if failure := budget.run_within([*ISOLATED, *campaign], budget.time_limit_s(minutes)):
+        history = budget.history_path(folder)
+        sys.exit(f"{failure} See {history}. The nodes' directories and logs are in {folder}.")
     shutil.rmtree(folder)
 
 

@@ -62,14 +62,14 @@ class Prescription:
         except NotFoundError:
             return 0
 
-    def search(self) -> int:
-        found = self.hospital.search(f"MedicationRequest?patient={self._patient}")
+    def search(self, reader: Client, purpose: str) -> int:
+        found = reader.search(f"MedicationRequest?patient={self._patient}", purpose)
         return max(map(version_of, found), default=0)
 
 
 class WatchedWorkload(Workload):
     """Each hospital also updates, reads and searches a prescription, which the other's doctor reads
-    too, and searches for its latest admission. The other members search for the latest event."""
+    and searches too. It searches for its latest admission, and the others for the latest event."""
 
     question_interval_s = 3.0
 
@@ -110,8 +110,9 @@ class WatchedWorkload(Workload):
             hospital, subject = prescription.hospital, prescription.subject
             yield Question(hospital, subject, prescription.update)
             yield Question(hospital, subject, partial(prescription.read, hospital, "TREAT"))
-            yield Question(hospital, subject, prescription.search)
+            yield Question(hospital, subject, partial(prescription.search, hospital, "TREAT"))
             yield Question(visitor, subject, partial(prescription.read, visitor, "ETREAT"))
+            yield Question(visitor, subject, partial(prescription.search, visitor, "ETREAT"))
             yield Question(hospital, "admissions", partial(self._find_latest_visit, hospital))
         for member in ("manufacturer", "wholesaler"):
             service = self._services[member]
