@@ -175,8 +175,8 @@ class Verdict(GoodsReport, frozen=True):
     The item is `dispensable` if there are no `findings`. `reasons` explains any holds on its use,
     such as a recall. `id`, `lot` and `expires_ms` are the ledger's values, or null if unknown.
     `not_compared` lists the label fields (`lot`, `expiry`) that were missing from the scan and so
-    were not checked. `current` is false while the node is disconnected or catching up, and so could
-    miss a recall. With the finding `behind`, the node has yet to work through recent events.
+    were not checked. `current` is false unless a quorum has just confirmed that the node misses no
+    recall. With the finding `behind`, the node has yet to work through recent events.
 
     `unmeasured` is true if the goods have a temperature range, but no reading was ever recorded.
     `partly_held` is true if a lot is dispensable, but the organization has some of it on hold.

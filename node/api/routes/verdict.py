@@ -96,6 +96,7 @@ async def get_verdict(call: Call) -> Verdict:
     """Checks whether the caller's organization may dispense a pack, and advises what to do next.
 
     While the node's supply view is behind or being rebuilt, the finding `behind` refuses all goods.
+    The answer is `current` only if a quorum has just confirmed that the node has every block.
     """
     label, member = _label_of(call), call.authenticated.member
 
@@ -112,10 +113,14 @@ async def get_verdict(call: Call) -> Verdict:
         scanning = Scanning(state, member, call.next_block_ms(state), serial_key)
         return _verdict(label, examine_without_view(scanning, label), member, state)
 
+    # A node needs seconds to notice a silent link. It asks only once, and answers either way,
+    # because a pharmacy that is cut off must keep working.
+    is_confirmed = await call.backend.confirm_current()
     try:
-        return await call.backend.read_goods(read)
+        verdict = await call.backend.read_goods(read)
     except ViewUnavailable:
-        return await read_state(call, read_without_view)
+        verdict = await read_state(call, read_without_view)
+    return replace(verdict, current=verdict.current and is_confirmed)
 
 
 def _label_of(call: Call) -> Scanned:
