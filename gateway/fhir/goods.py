@@ -47,7 +47,7 @@ _CODINGS: Final = tuple(
     f"{path}.coding"
     for path in ("code", "type", "vaccineCode", "medicationCodeableConcept", "usedCode")
 )
-_RELATED: Final = tuple(
+RELATED_IDENTIFIERS: Final = tuple(
     f"{path}.identifier"
     for path in (
         *("medicationReference", "device", "focalDevice.manipulated", "usedReference"),
@@ -58,7 +58,7 @@ _RELATED: Final = tuple(
 )
 """The identifiers in references to drugs and devices. Each is read by itself, because the lot or
 serial number of one product would otherwise rule out another."""
-_RELATED_CODINGS: Final = (
+RELATED_CODINGS: Final = (
     "productCodeableConcept.coding",
     *(f"{path}.itemCodeableConcept.coding" for path in ("ingredient", "suppliedItem")),
     "ingredient.substanceCodeableConcept.coding",
@@ -84,14 +84,20 @@ def goods_in(resource: Resource) -> Iterator[Goods]:
     """Yields the goods that `resource` and the resources inside it state. If elements contradict
     each other, it yields every combination, so the caller must limit how many it takes."""
     yield from _stated(resource)
-    for _, related in objects_at(resource, (*_RELATED, *_RELATED_CODINGS)):
+    for _, related in objects_at(resource, (*RELATED_IDENTIFIERS, *RELATED_CODINGS)):
         yield from _stated({"identifier": related})
     for used in goods_used(resource):
         yield from goods_named(used)
+    for inner in inner_resources(resource):
+        yield from goods_in(inner)
+        yield from (goods for used in goods_copied(inner) for goods in goods_named(used))
+
+
+def inner_resources(resource: Resource) -> Iterator[Resource]:
+    """Yields the resources and components in `resource`, except care that did not take place."""
     for _, inner in objects_at(resource, _INNER):
         if not _is_abandoned(inner) or contains_use(inner):
-            yield from goods_in(inner)
-            yield from (goods for used in goods_copied(inner) for goods in goods_named(used))
+            yield inner
 
 
 def contains_use(resource: Resource) -> bool:
@@ -110,7 +116,7 @@ def _is_dose(resource: Resource) -> bool:
 def _is_abandoned(resource: Resource) -> bool:
     """Returns whether `resource` is a dose, procedure or order that did not take place."""
     is_care = _is_dose(resource) or "intent" in resource
-    return is_care and not NOT_GIVEN.isdisjoint(_texts(resource, "status"))
+    return is_care and not NOT_GIVEN.isdisjoint(texts_at(resource, "status"))
 
 
 def goods_named(used: Resource) -> Iterator[Goods]:
@@ -121,7 +127,7 @@ def goods_named(used: Resource) -> Iterator[Goods]:
             text
             for extension in parts
             if extension.get("url") == name
-            for text in _texts(extension, "valueString")
+            for text in texts_at(extension, "valueString")
         ]
         for name in _USED_PARTS
     )
@@ -159,11 +165,10 @@ def as_used(goods: Goods) -> Resource:
 def identifiers_used(resource: Resource) -> Iterator[tuple[str, str]]:
     """Yields (system, value) of the identifiers by which `resource` refers to drugs and devices."""
     for _, identifier in objects_at(
-        resource, (*_RELATED, *(f"contained.{path}" for path in _RELATED))
+        resource, (*RELATED_IDENTIFIERS, *(f"contained.{path}" for path in RELATED_IDENTIFIERS))
     ):
-        yield from (
-            ("".join(_texts(identifier, "system")), text) for text in _texts(identifier, "value")
-        )
+        system = "".join(texts_at(identifier, "system"))
+        yield from ((system, text) for text in texts_at(identifier, "value"))
 
 
 def result_part(code: str) -> str:
@@ -237,16 +242,28 @@ def is_placeholder(text: str) -> bool:
 
 def _stated(resource: Resource) -> Iterator[Goods]:
     """Yields the goods in a resource itself."""
-    gtins = _texts(resource, "udiCarrier.deviceIdentifier")
-    lots = _texts(resource, "lotNumber", "batch.lotNumber", "instance.identifier.value")
-    serials = _texts(resource, "serialNumber")
-    barcodes = [*_texts(resource, "udiCarrier.carrierHRF"), *gtins]
-    for text in _texts(resource, "udiCarrier.carrierAIDC"):
+    goods, codes = _own(resource)
+    yield from goods
+    yield from _loose(resource, codes)
+
+
+def own_goods(resource: Resource) -> Iterator[Goods]:
+    """Yields the goods in the elements that describe the drug or device of `resource` itself."""
+    return _own(resource)[0]
+
+
+def _own(resource: Resource) -> tuple[Iterator[Goods], set[str]]:
+    """Returns the `own_goods`, and the resource's other codes."""
+    gtins = texts_at(resource, "udiCarrier.deviceIdentifier")
+    lots = texts_at(resource, "lotNumber", "batch.lotNumber", "instance.identifier.value")
+    serials = texts_at(resource, "serialNumber")
+    barcodes = [*texts_at(resource, "udiCarrier.carrierHRF"), *gtins]
+    for text in texts_at(resource, "udiCarrier.carrierAIDC"):
         with suppress(ValueError):  # Only a record that bypassed the gateway has invalid base64.
             barcodes.append(b64decode(text).decode("latin-1"))
     codes = set[str]()
     for _, coded in objects_at(resource, (*_CODINGS, "identifier")):
-        values, kinds = _texts(coded, "code", "value"), _texts(coded, "type.coding.code")
+        values, kinds = texts_at(coded, "code", "value"), texts_at(coded, "type.coding.code")
         if "SNO" in kinds:
             serials += values
         elif "LOT" in kinds:
@@ -258,11 +275,11 @@ def _stated(resource: Resource) -> Iterator[Goods]:
             codes.update(values)
     parts = set(map(result_part, codes))
     for name, found in (("lot", lots), ("serial", serials)):
-        found.extend(_texts(resource, *_VALUES) if name in parts else ())
+        found.extend(texts_at(resource, *_VALUES) if name in parts else ())
     if "identifier" in parts:
         # In HL7 v2, an identifier's issuer follows it. No barcode has that delimiter.
         parted = (
-            (text, [*filter(is_scanned, text.split("^"))]) for text in _texts(resource, *_VALUES)
+            (text, [*filter(is_scanned, text.split("^"))]) for text in texts_at(resource, *_VALUES)
         )
         values = [code for text, scans in parted for code in scans or [text]]
         barcodes += values
@@ -270,8 +287,7 @@ def _stated(resource: Resource) -> Iterator[Goods]:
             code.strip() for text in values for code in re.split(r"[\n,;~]| (?=\(01\))", text)
         )
     # A retail barcode is only a GTIN. Other digits can look like one, so it must rule nothing out.
-    yield from _combined(gtins + ([] if lots or serials else barcodes), lots, serials, barcodes)
-    yield from _loose(resource, codes)
+    return _combined(gtins + ([] if lots or serials else barcodes), lots, serials, barcodes), codes
 
 
 def _loose(resource: Resource, codes: set[str]) -> Iterator[Goods]:
@@ -285,12 +301,12 @@ def _loose(resource: Resource, codes: set[str]) -> Iterator[Goods]:
         elif isinstance(node, dict) and not str(node.get("url")).startswith(EXTENSION):
             pending += node.values()
             if "url" in node and _LOT_EXTENSION.search(str(node["url"])):
-                yield from _combined([], _texts(node, *_VALUES), [], [])
+                yield from _combined([], texts_at(node, *_VALUES), [], [])
     for code in sorted(filter(_SCANNED.match, codes)):
         yield from _combined([], [], [], [code])
 
 
-def _texts(element: Resource, *paths: str) -> list[str]:
+def texts_at(element: Resource, *paths: str) -> list[str]:
     """Returns the strings and numbers at the dotted `paths`."""
     found = []
     for path in paths:

@@ -19,7 +19,11 @@ _ESCAPE: Final = re.compile(r"\\u00[0-9a-f]{2}|\\[nrt]|\\[.\w]{1,4}\\|%[0-9a-f]{
 
 def bare(text: str) -> str:
     """Returns `text` in lowercase, without spaces and punctuation."""
-    return _PUNCTUATION.sub("", _folded(text))
+    return without_punctuation(_folded(text))
+
+
+def without_punctuation(text: str) -> str:
+    return _PUNCTUATION.sub("", text)
 
 
 def forms(number: str) -> set[str]:

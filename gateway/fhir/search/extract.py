@@ -23,6 +23,7 @@ from gateway.fhir.goods import (
     goods_used,
     identifiers_used,
 )
+from gateway.fhir.goods_hints import hints_in
 from gateway.fhir.identity import to_record
 from gateway.fhir.lot_text import CODE, pieces
 from gateway.fhir.r4 import R4, Pair, Path
@@ -72,6 +73,8 @@ VALUES_MAX: Final = 256
 resource. A search that needs the rest has a warning."""
 REFERENCES_FACTOR: Final = 8
 """How many times more references are indexed, because a report can list a whole transaction."""
+_HINTS_FACTOR: Final = 8
+"""How many times more hints of goods are indexed, because a long note has many numbers."""
 CODE_CHARACTERS_MAX: Final = 512
 REMEMBERED_MAX: Final = 1_024
 """The maximum number of results of one kind that are kept for reuse while a batch is indexed."""
@@ -138,10 +141,18 @@ def has_long_lots(goods: Collection[Goods]) -> bool:
 def recall_terms_of(resource_type: str, resource: dict[str, Value]) -> set[tuple[str, str]]:
     """Returns the (search parameter, code) pairs that a recall would compare in a resource."""
     (found := _Extraction(VALUES_MAX, UTC)).take_goods(resource_type, resource)
-    terms = {(name, code) for goods in found.goods for name, (_, code) in goods_tokens(goods)}
+    compared = found.goods or found.hints
+    terms = {(name, code) for goods in compared for name, (_, code) in goods_tokens(goods)}
     for name in (HAS_GOODS, USED_IDENTIFIER):
         terms.update((name, code) for _, code in found.tokens.get(name, ()))
     return terms - {(HAS_GOODS, "some")}
+
+
+def _shortened(goods: Iterable[Goods]) -> tuple[Goods, ...]:
+    return tuple(
+        (gtin, lot[:CODE_CHARACTERS_MAX], serial[:CODE_CHARACTERS_MAX])
+        for gtin, lot, serial in goods
+    )
 
 
 def _is_measurement(result: dict[str, Value]) -> bool:
@@ -212,6 +223,7 @@ class _Extraction:
     bare: list[str] = field(default_factory=list)
     cut: list[str] = field(default_factory=list)
     goods: tuple[Goods, ...] = ()
+    hints: tuple[Goods, ...] = ()
     used: tuple[tuple[str, int], ...] = ()
 
     def take(self, parameters: Iterable[Parameter], elements: dict[str, Value]) -> None:
@@ -282,26 +294,25 @@ class _Extraction:
             tuple(sorted(self.bare)),
             tuple(sorted(self.cut)),
             _targets(resource, self.values_max * REFERENCES_FACTOR),
-            self.goods,
+            (*self.goods, *self.hints),
             self.used,
         )
 
     def _take_stated(self, resource: dict[str, Value]) -> None:
         used = identifiers_used(resource)
         named = {goods for goods in used if max(map(len, goods)) <= CODE_CHARACTERS_MAX}
-        found = goods_in(resource)
+        found, hinted = goods_in(resource), hints_in(resource)
         kept = list(islice(found, self.values_max))
-        self.goods = tuple(
-            (gtin, lot[:CODE_CHARACTERS_MAX], serial[:CODE_CHARACTERS_MAX])
-            for gtin, lot, serial in kept
-        )
-        marks = {"some"} if self.goods else set()
-        if next(found, None) or len(named) > self.values_max or has_long_lots(kept):
+        hints = list(dict.fromkeys(islice(hinted, self.values_max * _HINTS_FACTOR)))
+        self.goods, self.hints = _shortened(kept), _shortened(hints)
+        marks = {"some"} if kept or hints else set()
+        has_more = next(found, None) or next(hinted, None) or len(named) > self.values_max
+        if has_more or has_long_lots([*kept, *hints]):
             self.cut += [parameter.name for parameter in GOODS]
             marks = {"some", "cut"}
         tokens = {
             HAS_GOODS: {("", mark) for mark in marks},
-            **recall_tokens(self.goods),
+            **recall_tokens([*self.goods, *self.hints]),
             USED_IDENTIFIER: set(sorted(named)[: self.values_max]),
         }
         if contains_use(resource):

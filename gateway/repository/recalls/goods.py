@@ -1,7 +1,8 @@
 """Decides whether a recall affects the goods that a medical record states.
 
 A record is affected if its GTIN and its lot or serial number match. It is possibly affected if its
-text contains the lot or serial number, or if it names the product without a usable one.
+text contains the lot or serial number, or if it names the product without a usable one. A
+product's registered code names it as its GTIN does, but never for certain.
 """
 
 from collections import defaultdict
@@ -15,6 +16,7 @@ from client.epcis.facts import hidden_name
 from client.epcis.keys import from_elements
 from client.supply.recall_records import RecordCaution
 from gateway.fhir.goods import Goods, is_placeholder
+from gateway.fhir.goods_hints import BY_CODE, code_forms
 from gateway.fhir.lot_text import CODE, contains, forms, is_short, piece_of
 from gateway.fhir.search.parameters import ANY_GTIN, ANY_SERIAL, LOT_PIECE, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code
@@ -98,6 +100,11 @@ class RecalledGoods:
         for name in sorted(reach.doubtful_lots):
             is_case = any(is_same_trade_item(name, product) for product in recalled)
             self._add_doubtful(name, is_case=is_case)
+        self._by_code = defaultdict[str, list[str]](list)
+        """The GTINs by the `code_forms` of their registered codes."""
+        for gtin in dict.fromkeys(self.gtins()):
+            for form in self._code_forms(gtin):
+                self._by_code[form].append(gtin)
 
     def _add_recalled(self, name: str) -> None:
         if not has_gtin(name):
@@ -140,6 +147,10 @@ class RecalledGoods:
         for gtin in self._parts:
             yield from _levels(gtin)
 
+    def codes(self) -> set[str]:
+        """Returns the `code_forms` of the codes that are registered for the `gtins`."""
+        return set(self._by_code)
+
     def terms(self, serials: Serials) -> Iterator[tuple[str, str]]:
         """Yields the (search parameter, code) pairs that find all records that may be affected."""
         yield from ((LOT_PIECE, piece_of(form)) for form in self.lots())
@@ -149,7 +160,9 @@ class RecalledGoods:
             name = WITHOUT_LOT
             if part.is_whole or part.is_any_lot or part.items or any(map(is_short, part.lot_forms)):
                 name = ANY_GTIN
-            yield from ((name, level) for level in _levels(gtin))
+            for level in _levels(gtin):
+                yield name, level
+                yield from ((name, BY_CODE + form) for form in self._code_forms(level))
 
     def serials_among(self, serials: Serials) -> Iterator[str]:
         """Yields those `serials` that may be recalled packs, case-folded."""
@@ -160,6 +173,14 @@ class RecalledGoods:
 
     def matches(self, goods: Goods) -> Iterator[Cautions]:
         """Yields what is uncertain for each recalled product that `goods` may belong to."""
+        if not goods[0].startswith(BY_CODE):
+            yield from self._matches(goods)
+            return
+        for gtin in self._by_code.get(goods[0].removeprefix(BY_CODE), ()):
+            for cautions in self._matches((gtin, goods[1], goods[2])):
+                yield cautions or ("product_unknown",)
+
+    def _matches(self, goods: Goods) -> Iterator[Cautions]:
         stated, lot = goods[0], fold_code(goods[1])
         if not stated and lot in self._made.lots:
             yield ("product_unknown",)
@@ -222,6 +243,10 @@ class RecalledGoods:
             return False
         # A hidden or short serial number can go unseen in a text, so that must name another pack.
         return self._snapshot.cell(ItemOf(item)) is None
+
+    def _code_forms(self, gtin: str) -> set[str]:
+        product = PRODUCT.get(self._state, gtin)
+        return set() if product is None else code_forms(product.code)
 
     def _is_hidden(self, gtin: str) -> bool:
         product = PRODUCT.get(self._state, gtin)

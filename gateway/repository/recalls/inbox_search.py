@@ -14,12 +14,12 @@ _REMEMBERED_MAX: Final = 10_000
 
 
 class InboxSearch:
-    """Finds the entries that contain a lot, serial number or GTIN of the `recalled` goods, or one
-    of the `record_ids` of the drugs and devices that match them. All methods block."""
+    """Finds the entries that contain a lot, serial number, GTIN or code of the `recalled` goods, or
+    one of the `record_ids` of the drugs and devices that match them. All methods block."""
 
     def __init__(self, inbox: Inbox, recalled: RecalledGoods, record_ids: Iterable[str]) -> None:
         self._inbox, self._recalled = inbox, recalled
-        texts = set(record_ids)
+        texts = {*record_ids, *recalled.codes()}
         for gtin in recalled.gtins():
             texts.update(_spellings(gtin))
         self._wanted = frozenset(recalled.lots().union(*map(forms, texts)))

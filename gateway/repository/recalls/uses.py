@@ -10,6 +10,7 @@ from functools import cache
 from typing import Final, NamedTuple, TypeAlias
 
 from gateway.fhir.goods import Goods
+from gateway.fhir.goods_hints import BY_CODE
 from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.parameters import CONTAINS_USE
 from gateway.fhir.supported import DRUG_TYPES, NOT_GIVEN, USED_TYPES, USING_TYPES
@@ -117,8 +118,10 @@ class _Search:
 
     def _stated(self, record: bytes, entry: Entry) -> Iterator[Match]:
         for goods in entry.goods:
+            product, lot, serial = goods
+            gtin = "" if product.startswith(BY_CODE) else product
             for cautions in self._cautions_of(goods):
-                yield Match(record, entry.type, goods, cautions)
+                yield Match(record, entry.type, (gtin, lot, serial), cautions)
         if "lot" in entry.cut:
             yield Match(record, entry.type, _UNSTATED, ("partly_indexed",))
 

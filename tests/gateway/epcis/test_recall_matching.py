@@ -11,6 +11,7 @@ import pytest
 from gateway.fhir.lot_text import contains, forms, piece_of, pieces
 from gateway.fhir.search.extract import extract
 from gateway.repository.recalls.goods import RecalledGoods, Serials
+from ledger.schema.goods import ProductRegister
 from ledger.state import decoded
 from supply_view.answers.recalls import Scope, reach_of
 from testnet.goods import names
@@ -30,6 +31,7 @@ from tests.gateway.epcis.http.recorded_goods import (
     device,
     implant,
     shot,
+    use,
 )
 from tests.ledger.supply.harness import SupplyHarness
 from tests.supply_view import telling
@@ -75,9 +77,14 @@ def test_a_text_contains_a_lot(text: str, lot: str, is_found: bool) -> None:
 
 
 @contextmanager
-def recalled(scope: str, *events: Any) -> Iterator[RecalledGoods]:
+def recalled(scope: str, *events: Any, code: str = "") -> Iterator[RecalledGoods]:
+    """The product is registered with `code`, if there is one."""
+    ledger = SupplyHarness()
+    if code:
+        action = ProductRegister(PRODUCT, None, 0, None, False, None, None, code=code)
+        assert ledger.submit("manufacturer-service", action).ok
     with telling.Chain(*events).view.snapshot() as snapshot:
-        reach, state = reach_of(snapshot, Scope((scope,))), decoded(SupplyHarness().state)
+        reach, state = reach_of(snapshot, Scope((scope,))), decoded(ledger.state)
         yield RecalledGoods(snapshot, state, "hospital", lambda _: None, reach)
 
 
@@ -234,3 +241,111 @@ def test_the_index_terms_find_every_record_that_matches(scope: str) -> None:
             for gtin, lot, serial in itertools.product(gtins, lots, serials)
         }
     assert found - {None}
+
+
+def dose(**more: Any) -> Any:
+    return use("MedicationAdministration", **more)
+
+
+def ndc(code: str, system: str = "http://hl7.org/fhir/sid/ndc") -> Any:
+    return {"coding": [{"system": system, "code": code}]}
+
+
+def drug(**more: Any) -> Any:
+    return {"resourceType": "Medication", **more}
+
+
+NDC = ndc("52114-101-25")
+
+
+@pytest.mark.parametrize(
+    ("registered", "recorded", "is_same"),
+    [
+        ("52114-101-25", "52114-101-25", True),
+        ("52114-101-25", "5211410125", True),
+        ("52114-101-25", "52114-0101-25", True),
+        ("52114-101-25", "52114010125", True),
+        ("52114-101-25", "52114-1012-05", False),
+        ("52114-101-25", "52114-101-26", False),
+        ("0002-1433-80", "00002143380", True),
+        ("52114-1012-5", "52114101205", True),
+        ("5211410125", "52114010125", True),
+        ("52114010125", "52114-101-25", True),
+        ("52114-1012-05", "52114-1012-5", True),
+        ("01234567", "1234567", True),
+        ("", "52114-101-25", False),
+    ],
+)
+def test_a_registered_code_names_its_product(registered: str, recorded: str, is_same: bool) -> None:
+    with recalled(LOT, code=registered) as goods:
+        found = cautions(goods, dose(medicationCodeableConcept=ndc(recorded)))
+    assert found == (NO_LOT if is_same else None)
+
+
+# Each row has the cautions in a recall of the lot L1, and of its product.
+CODED: dict[str, tuple[Any, ...]] = {
+    "Same": (shot("L1", vaccineCode=NDC), NO_PRODUCT, NO_PRODUCT),
+    "Another": (shot("L2", vaccineCode=NDC), None, NO_PRODUCT),
+    "Unknown": (shot("unknown", vaccineCode=NDC), NO_LOT, NO_PRODUCT),
+    "Noted": (dose(medicationCodeableConcept=NDC, note=[{"text": "AB1235"}]), NO_LOT, NO_PRODUCT),
+    "Contained": (dose(contained=[drug(code=NDC)]), NO_LOT, NO_PRODUCT),
+    "Batch": (drug(code=NDC, batch={"lotNumber": "L2"}), None, NO_PRODUCT),
+    "Identified": (drug(identifier=[{"value": "52114-101-25"}]), NO_LOT, NO_PRODUCT),
+    "Ingredient": (
+        drug(ingredient=[{"itemCodeableConcept": NDC}], batch={"lotNumber": "L2"}),
+        NO_LOT,
+        NO_PRODUCT,
+    ),
+    "Device": (device(type=NDC), NO_LOT, NO_PRODUCT),
+    "Local": (dose(medicationCodeableConcept=ndc("52114010125", "urn:x")), NO_LOT, NO_PRODUCT),
+    "Concept": (drug(code=ndc("5211410125", "http://snomed.info/sct")), None, None),
+    "Abandoned": (
+        use("Procedure", contained=[dose(medicationCodeableConcept=NDC, status="not-done")]),
+        None,
+        None,
+    ),
+}
+
+
+@pytest.mark.parametrize(("column", "scope"), [(1, LOT), (2, f"01/{PRODUCT}")])
+def test_matches_a_products_code_like_its_gtin(column: int, scope: str) -> None:
+    with recalled(scope, code="52114-101-25") as goods:
+        found = {name: cautions(goods, row[0]) for name, row in CODED.items()}
+    assert found == {name: row[column] for name, row in CODED.items()}
+
+
+def noted(text: str, **more: Any) -> Any:
+    return dose(note=[{"text": text}], **more)
+
+
+@pytest.mark.parametrize(
+    ("lot", "resource", "expected"),
+    [
+        ("NOTE2002", noted("Lot NOTE2002, exp 06/40"), NO_PRODUCT),
+        ("NOTE2002", noted("Lot NOTE2003, exp 06/40"), None),
+        ("NOTE2002", noted("lot#note-2002."), UNSURE),
+        ("NOTE2002", noted("\u6279\u53f7\uff2eOTE2002\u3002"), NO_PRODUCT),
+        ("NOTE2002", noted(f"01{PRODUCT}1740063010NOTE2002"), UNSURE),
+        ("NOTE2002", dose(medicationCodeableConcept={"text": "Heparin NOTE2002"}), NO_PRODUCT),
+        ("NOTE2002", dose(medicationReference={"display": "Heparin NOTE2002"}), NO_PRODUCT),
+        ("NOTE2002", dose(contained=[drug(code={"text": "Heparin NOTE2002"})]), NO_PRODUCT),
+        ("NOTE2002", use("Procedure", note=[{"text": "Mesh NOTE2002"}]), NO_PRODUCT),
+        ("NOTE2002", use("MedicationRequest", note=[{"text": "NOTE2002"}]), None),
+        # A word rules nothing out, and nothing rules a word out.
+        ("NOTE2002", noted("Lot NOTE2003", medicationCodeableConcept=coded(PRODUCT)), NO_LOT),
+        ("NOTE2002", shot("Z999", OTHER, note=[{"text": "Diluent NOTE2002"}]), NO_PRODUCT),
+        # A lot of one character is in most dates and amounts.
+        ("7", noted("7 mg on 2026-01-07 at 07:30, then 0.7 ml (7-day course)"), None),
+        ("A", noted("A dose of A-1000"), None),
+    ],
+)
+def test_searches_the_words_of_a_use(lot: str, resource: Any, expected: str | None) -> None:
+    with recalled(names.lot(PRODUCT, lot)) as goods:
+        assert cautions(goods, resource) == expected
+
+
+@pytest.mark.parametrize(("words", "is_cut"), [(1_000, False), (3_000, True)])
+def test_every_recall_lists_a_note_with_too_many_words(words: int, is_cut: bool) -> None:
+    entry = extract(noted(" ".join(f"A{number:04}" for number in range(words))))
+    assert ("lot" in entry.cut) == is_cut
+    assert is_cut or len(entry.goods) == words
