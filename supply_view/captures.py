@@ -4,6 +4,8 @@ from collections.abc import Iterator
 from hashlib import sha256
 from typing import Final, Literal, NamedTuple
 
+from msgspec.structs import replace
+
 from chain.ownership import untagged
 from ledger.schema.goods import (
     SupplyCapture,
@@ -46,6 +48,8 @@ _ENDINGS: Final[dict[str, StepName]] = {
     "decommissioned": "write_off",
 }
 _JOB_BYTES: Final = 12
+_CUSTOM_STEP: Final = "other"
+"""What the ledger has for a business step that it does not know."""
 
 
 class Capture(NamedTuple):
@@ -80,13 +84,20 @@ def capture_facts(action: SupplyCapture, capture: Capture) -> list[Fact]:
             only_recording=not action.binding,
         )
         return [withdrawal]
-    event = _event(action, content_hash, capture)
+    event = _event(_with_known_step(action), content_hash, capture)
     if event.is_recording:
         return [event]
     facts: list[Fact] = [*lot_statements(event)]
     if not capture.has_unsigned_readings:
         facts.extend(_device_reports(event))
     return [*facts, event]
+
+
+def _with_known_step(action: SupplyCapture) -> SupplyCapture:
+    """Reads a patient's event with a custom step, such as `infusing`, as `administering`."""
+    if action.step == _CUSTOM_STEP and steps.names_patient(action):
+        return replace(action, step=steps.ADMINISTERING)
+    return action
 
 
 def _event(action: SupplyCapture, content_hash: bytes, capture: Capture) -> Event:

@@ -18,7 +18,7 @@ from supply_view.facts import (
     Strike,
     Withdrawal,
 )
-from supply_view.names import made_lots, product_of, without_level
+from supply_view.names import made_lots, product_of, recall_key
 
 
 class Naming(Index, frozen=True, tag="n"):
@@ -105,7 +105,7 @@ class DecidingClass(Index, frozen=True, tag="class decision"):
 
 
 class RecallingClass(Index, frozen=True, tag="class recall"):
-    """The recalls of a lot or product at any packaging level (`without_level`)."""
+    """The recalls of a lot or product at any packaging level and in any case (`recall_key`)."""
 
     name: str
 
@@ -192,6 +192,6 @@ def _of_recall(recall: Recall) -> Iterator[Index]:
     yield OfRecall(recall.recall)
     for name in recall.scope:
         if is_class(name):
-            yield RecallingClass(without_level(name))
+            yield RecallingClass(recall_key(name))
         else:
             yield RecallingPack(product_of(name), name)

@@ -1,6 +1,7 @@
 """Derives the names of products and lots from those of goods (`ledger.supply.naming`)."""
 
 from typing import Final
+from urllib.parse import unquote
 
 from ledger.supply.naming import ANY_GOODS, MADE
 from supply_view.facts import Event
@@ -24,6 +25,12 @@ def without_level(name: str) -> str:
     """Returns what all packaging levels of a lot or product have in common. Their GTINs differ in
     the indicator digit and the check digit."""
     return name[len(_GTIN) + 1 : _PRODUCT_LENGTH - 1] + name[_PRODUCT_LENGTH:]
+
+
+def recall_key(name: str) -> str:
+    """Returns what a recall compares of a lot or product. To GS1, a lot in another case is another
+    lot, but far more often one of the two was mistyped."""
+    return unquote(without_level(name)).casefold()
 
 
 def lot_for(event: Event, item: str) -> str:

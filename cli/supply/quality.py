@@ -1,7 +1,7 @@
 """The `medlock supply` commands for recalls, quarantines, excursions and suspect packs."""
 
 from typing import Any, Final, get_args
-from urllib.parse import quote, unquote
+from urllib.parse import quote
 
 import click
 
@@ -57,7 +57,7 @@ from ledger.schema.supply_fields import (
     SuspectReason,
     Verdict,
 )
-from ledger.supply.naming import gtin_of, is_lot
+from ledger.supply.naming import gtin_of
 from node.operator.errors import InvalidArgument, NotFound
 
 _COUNT: Final = click.IntRange(0, 10**12)
@@ -169,7 +169,6 @@ async def _confirm_reach(
         made_by="manufacturer",
     )
     print_progress(lots + ("\nand more" if truncated else ""))
-    await _warn_of_other_case(session, scope)
     if derived and outcomes is None:
         outcomes = _ask(
             "Recall the derived lots as well?",
@@ -184,23 +183,6 @@ async def _confirm_reach(
         if not _ask(f"{cause.capitalize()}. Open it anyway?", cause, fix, default=False):
             raise click.Abort
     return outcomes is not False
-
-
-async def _warn_of_other_case(session: Session, scope: tuple[str, ...]) -> None:
-    """Names the goods whose lot number is one in `scope`, but in capitals or in lowercase. GS1 and
-    the ledger treat that as another lot, although a member may only have typed it differently."""
-    lots = [unquote(name).split("/10/", 1) for name in scope if is_lot(name)]
-    others = {
-        f"{product}/10/{quote(spelling, safe='')}"
-        for product, number in lots
-        for spelling in (number.upper(), number.lower())
-    }
-    for other in sorted(others.difference(scope)):
-        if (await session.api.get(endpoints.OUTCOMES, other)).quantity:
-            print_progress(
-                f"the recall does not cover {other}, whose lot number differs only in case; if it "
-                "is the same lot, add it with `medlock supply recall resume RECALL GOODS`"
-            )
 
 
 def _unregistered(name: str) -> NotFound:

@@ -16,7 +16,7 @@ from ledger.supply.naming import is_class, packaging_levels
 from supply_view.engine.step import Step
 from supply_view.facts import Fact, Recall
 from supply_view.indexes import DecidingClass, LiftingRecall, RecallingClass, RecallingPack
-from supply_view.names import has_gtin, product_of, without_level
+from supply_view.names import has_gtin, product_of, recall_key
 from supply_view.rules.goods import Routes
 from supply_view.rules.lots import Importers, manufacturer_of
 from supply_view.rules.orders import class_holds
@@ -108,8 +108,8 @@ class Orders:
         and nothing names them or their product. Keep it in line with `_sources` and `_naming`."""
         in_use = self._snapshot.in_use
         subjects = {*lots, *map(product_of, lots)}
-        recalled = in_use(RecallingClass, map(without_level, subjects))
-        concerned = {name for name in subjects if without_level(name) in recalled}
+        recalled = in_use(RecallingClass, map(recall_key, subjects))
+        concerned = {name for name in subjects if recall_key(name) in recalled}
         concerned |= in_use(DecidingClass, subjects)
         concerned |= in_use(CaseOf, lots) | in_use(MadeBy, lots)
         for lot in lots:
@@ -190,7 +190,7 @@ class Orders:
                 yield from self._recall_order(number, name, goods)
             return
         for subject in dict.fromkeys((name, product_of(name))):
-            for number in self._snapshot.numbers(RecallingClass(without_level(subject))):
+            for number in self._snapshot.numbers(RecallingClass(recall_key(subject))):
                 yield from self._recall_order(number, subject, goods)
             yield from self._class_orders(subject, goods.member)
 
@@ -209,9 +209,10 @@ class Orders:
     def _covers(self, recall: Recall, name: str, subject: str, goods: _Goods) -> bool:
         """Returns whether the `name` in a recall means `subject`, and so concerns `goods`."""
         if name != subject:
-            if without_level(name) != without_level(subject):
+            if not is_class(subject) or recall_key(name) != recall_key(subject):
                 return False
-            if subject not in covered_levels(self._present, name, self._snapshot.next_number):
+            levels = covered_levels(self._present, product_of(name), self._snapshot.next_number)
+            if product_of(subject) not in levels:
                 return False
         if not is_importers(self._present, recall, name):
             return True

@@ -26,7 +26,15 @@ from supply_view.indexes import (
     OfRecall,
     UsingProduct,
 )
-from supply_view.names import has_gtin, lot_for, made_items, made_lots, product_of, without_level
+from supply_view.names import (
+    has_gtin,
+    lot_for,
+    made_items,
+    made_lots,
+    product_of,
+    recall_key,
+    without_level,
+)
 from supply_view.order import number_at, position_of
 from supply_view.rules.rows import GivenOut, InCase, OutputOf, Portion, PortionsOf, Unknown, UsedBy
 from supply_view.rules.tree import Location
@@ -81,7 +89,7 @@ class Covered:
     goods have been covered since the commit at their `since_ms`.
 
     `spellings` are among the `lots`, but differ from a named one in upper and lower case, or come
-    from such a lot. To GS1 it is another lot, but far more often one of the two was mistyped.
+    from such a lot. They are held like the others, but their patients are only possibly affected.
     """
 
     named: list[str] = field(default_factory=list)
@@ -96,9 +104,10 @@ class Covered:
 class Reach:
     """Whom a recall reaches. `uses` has the events by their number on the chain.
 
-    `doubtful_lots` are kits and outputs that may contain recalled goods. A product there means any
-    of its lots. If the walk `is_cut`, `uses` has every use of the products reached. `parked` has
-    the members with parked facts, whose certain events may be missing or listed as possible.
+    `doubtful_lots` are kits and outputs that may contain recalled goods, and the lots that were
+    ever in a recalled kit. A product there means any of its lots. If the walk `is_cut`, `uses` has
+    every use of the products reached. `parked` has the members with parked facts, whose certain
+    events may be missing or listed as possible.
     """
 
     covered: Covered
@@ -177,10 +186,14 @@ def covered_by(snapshot: Snapshot, scope: Scope) -> Covered:
 
 
 def _add_spellings(snapshot: Snapshot, covered: Covered) -> None:
-    named = {name.lower(): name for name in covered.named if is_lot(name)}
-    for product in sorted(set(map(product_of, named))):
+    step = snapshot.tree().step
+    named = {recall_key(name): name for name in covered.named if is_lot(name)}
+    products = set[str]()
+    for product in {product_of(name) for name in covered.named if is_lot(name)}:
+        products.update(covered_levels(step, product, snapshot.next_number))
+    for product in sorted(products):
         for lot in lots_of(snapshot, product):
-            name = named.get(lot.lower())
+            name = named.get(recall_key(lot))
             if name is not None and lot not in covered.lots:
                 covered.lots[lot] = name
                 covered.since_ms[lot] = covered.since_ms[name]
@@ -393,7 +406,7 @@ class _PossibleUses:
             self._add_packs(trail)
         numbers = self._snapshot.numbers_under_any(map(Naming, trail.names))
         for event in self._walk.events(sorted(numbers)):
-            is_inside = all(stay.covers(event) for stay in trail.stays)
+            is_inside = all(stay.may_cover(event) for stay in trail.stays)
             if is_inside and _is_use(event) and (given := _given_goods(event) & trail.names):
                 self._note_use(event, given, trail.since_ms)
             if event.step == "pack":
@@ -416,15 +429,12 @@ class _PossibleUses:
         container = packing.parent
         since_ms = max(trail.since_ms, packing.committed_ms)
         if trail.are_kits and container in trail.names:
-            self._products.update(map(product_of, _named_goods(packing)))
-            self._add(packing.items, since_ms, are_kits=True)
-            self._add([quantity.lot for quantity in packing.quantities], since_ms, by_lot=True)
+            self._follow_contents(packing, since_ms)
         if not names or not container:
             return
         kit_lot = ""
         if has_gtin(container):  # A use can name a kit only by its lot.
-            kit = self._tree.find(container)
-            kit_lot = product_of(container) if kit is None else kit.lot
+            kit_lot = self._lot_of(container)
             self.doubtful_lots.add(kit_lot)
             self._products.add(product_of(container))
             self._add_companions(container, names, since_ms)
@@ -433,6 +443,22 @@ class _PossibleUses:
             self._add([container], since_ms, stays)
             if kit_lot:
                 self._add([kit_lot], since_ms, stays, by_lot=True)
+
+    def _follow_contents(self, packing: Event, since_ms: int) -> None:
+        """Follows what was packed into a recalled kit. A use can name that only by its lot."""
+        self._products.update(map(product_of, _named_goods(packing)))
+        self._add(packing.items, since_ms, are_kits=True)
+        lots = {quantity.lot for quantity in packing.quantities}
+        lots.update(filter(None, map(self._lot_of, packing.items)))
+        self.doubtful_lots.update(lots)
+        self._add(lots, since_ms, by_lot=True)
+
+    def _lot_of(self, name: str) -> str:
+        """Returns an item's lot, or its product if the item is unknown. A pallet has neither."""
+        item = self._tree.find(name)
+        if item is not None:
+            return item.lot
+        return product_of(name) if has_gtin(name) else ""
 
     def _add_companions(self, kit: str, names: set[str], since_ms: int) -> None:
         """A dose that names one pack of a kit may have used its other products, such as a

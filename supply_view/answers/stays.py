@@ -6,6 +6,7 @@ talk an item out of a container (convention 16).
 
 from typing import NamedTuple
 
+from chain.types import DAY_MS
 from supply_view.facts import Event
 from supply_view.order import SKEW_MS
 from supply_view.rules.events import withdrawal_of
@@ -20,21 +21,36 @@ class End(NamedTuple):
     member: str
     number: int
 
+    def clears(self, event: Event) -> bool:
+        """Another member's unpacking or withdrawal clears only events committed after it."""
+        if self.at_ms >= event.at_ms:
+            return False
+        return self.member == event.member or self.number < event.number
+
 
 class Stay(NamedTuple):
+    """`withdrawal` is the number of the packer's error declaration for the packing, or 0."""
+
     packer: str
     packed_ms: int
     end: End | None
+    withdrawal: int
 
     def covers(self, event: Event) -> bool:
-        """Another member's unpacking or withdrawal clears only events committed after it."""
+        """Returns whether an event lies in the stay, as the scanner sees it."""
         tolerance_ms = 0 if event.member == self.packer else SKEW_MS
         if event.at_ms + tolerance_ms < self.packed_ms:
             return False
-        end = self.end
-        if end is None or end.at_ms >= event.at_ms:
-            return True
-        return end.member != event.member and end.number >= event.number
+        if self.withdrawal and End(0, self.packer, self.withdrawal).clears(event):
+            return False
+        return self.end is None or not self.end.clears(event)
+
+    def may_cover(self, event: Event) -> bool:
+        """Returns whether a recall must assume that an event lies in the stay. The packing's clock
+        may be wrong by a day (convention 2), and its withdrawal may be the mistake."""
+        if event.at_ms + DAY_MS < self.packed_ms:
+            return False
+        return self.end is None or not self.end.clears(event)
 
 
 def annulment_of(snapshot: Snapshot, event: Event) -> Annulment:
@@ -56,15 +72,13 @@ class Stays:
         """Returns the stays of the items or lots `names` that a packing has begun. One that has
         not ended stands for them all."""
         left = self._left(packing.parent)
-        ends = []
-        if withdrawal := withdrawal_of(packing, annulment_of(self._snapshot, packing)):
-            ends.append(End(0, packing.member, withdrawal))
+        withdrawal = withdrawal_of(packing, annulment_of(self._snapshot, packing))
         packed_ms = 0 if packing.is_misdated else packing.at_ms  # It can have been at any time.
         stays = set()
         for name in names:
             later = [leaving for leaving in left.get(name, ()) if leaving.at_ms >= packing.at_ms]
-            own = [End(leaving.at_ms, leaving.member, leaving.number) for leaving in later]
-            stay = Stay(packing.member, packed_ms, min([*ends, *own], default=None))
+            ends = [End(leaving.at_ms, leaving.member, leaving.number) for leaving in later]
+            stay = Stay(packing.member, packed_ms, min(ends, default=None), withdrawal)
             if stay.end is None:
                 return {stay}
             stays.add(stay)

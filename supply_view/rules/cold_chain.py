@@ -1,6 +1,7 @@
 """Temperature readings, and the devices that take them."""
 
 from collections.abc import Iterable
+from heapq import heapify, heappop, heappush
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -12,10 +13,12 @@ from supply_view.names import product_of
 from supply_view.rules.goods import (
     Attachment,
     Children,
+    Draw,
     Draws,
     Hold,
     Leavings,
     Products,
+    Shipments,
     WarmPeriod,
 )
 from supply_view.rules.lots import registration_of
@@ -241,9 +244,29 @@ def _expose(run: Run, name: str, periods: list[WarmPeriod], seen: set[str]) -> N
         for leaving in run.step.sums(Leavings(container)):
             _expose(run, leaving.name, _until(periods, leaving.at_ms), seen)
         known = run.item(container).warm
-        for draw in run.step.sums(Draws(container)):
-            if _spoils(draw.lot, _until(periods, draw.at_ms), _until(known, draw.at_ms)):
-                run.stop(draw.member, draw.lot)  # Convention 11.
+        spoiled = [
+            draw
+            for draw in run.step.sums(Draws(container))
+            if _spoils(draw.lot, _until(periods, draw.at_ms), _until(known, draw.at_ms))
+        ]
+        _stop_with_receivers(run, spoiled)
+
+
+def _stop_with_receivers(run: Run, draws: list[Draw]) -> None:
+    """Stops each lot at the member that drew it, and wherever it has gone since (convention 11)."""
+    pending = [(draw.at_ms, draw.member, draw.lot) for draw in draws]
+    heapify(pending)
+    stopped = set()
+    while pending:
+        # A member's earliest time comes first, and covers its later ones.
+        since_ms, member, lot = heappop(pending)
+        if (member, lot) in stopped:
+            continue
+        stopped.add((member, lot))
+        run.stop(member, lot)
+        for shipment in run.step.sums(Shipments(member, lot)):
+            if shipment.at_ms >= since_ms:
+                heappush(pending, (shipment.at_ms, shipment.receiver, lot))
 
 
 def _containers_in(run: Run, name: str) -> list[str]:

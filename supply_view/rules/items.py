@@ -11,6 +11,7 @@ from supply_view.rules.custody import claim
 from supply_view.rules.goods import (
     BARRED,
     HERE,
+    ITEMS,
     Contents,
     Graded,
     Hold,
@@ -121,15 +122,23 @@ def _follow_up(run: Run, name: str, before: Location, target: Node) -> None:
         case "void" if run.event.is_refusal or target != run.shelf:  # The receiver has refused it.
             run.hold_as("reported", name)
         case "ship":
-            lots = run.lots(name)
-            for lot in lots:
-                run.step.add(Routes(lot), Route(run.member, run.event.other), 1)
-            if any(map(run.is_stopped, lots)):
-                run.hold_as("reported", name)
+            _note_shipping(run, name, before.item)
         case "transform" if not before.item.consumed_ms:
             run.put(name, replace(run.item(name), consumed_ms=run.at_ms))
         case "administer" if before.place.state in HERE:
             _swap_with_ward(run, before.item)
+
+
+def _note_shipping(run: Run, name: str, item: Item) -> None:
+    lots = run.lots(name)
+    for lot in lots:
+        run.step.add(Routes(lot), Route(run.member, run.event.other), 1)
+    if item.levels:
+        contents = run.step.sums(Contents(name))
+        for lot in sorted({graded.lot for graded in contents if graded.grade not in ITEMS}):
+            run.note_shipment(lot)
+    if any(map(run.is_stopped, lots)):
+        run.hold_as("reported", name)
 
 
 def _swap_with_ward(run: Run, item: Item) -> None:
