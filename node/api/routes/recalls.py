@@ -186,7 +186,7 @@ async def list_outcomes(call: Call) -> DerivedLots:
         known = known_level(decoded(state), name)
         or_404(lookups.product(state, gtin_of(known)), "lot", "path.class")
         covered = covered_by(snapshot, Scope((name,)))
-        own_lots = covered.lots.keys() - covered.derived.keys() - covered.spellings
+        own_lots = covered.lots.keys() - covered.derived.keys()
         return DerivedLots(
             name,
             quantity=totals_of(quantity_of(snapshot, [*covered.packs, *own_lots])),

@@ -703,12 +703,11 @@ def test_locate_shows_the_custodian_where_a_pack_is(cli: SupplyCommands) -> None
     assert cli.locate(pack)["location"] is None
 
 
-def test_recall_covers_a_padded_lot_and_names_one_in_another_case(cli: SupplyCommands) -> None:
-    (padded,), _ = cli.commission(1, " TYPED1  "), cli.commission(1, "typed1")
+def test_recall_covers_a_padded_lot_and_one_in_another_case(cli: SupplyCommands) -> None:
+    (padded,), (lower,) = cli.commission(1, " TYPED1  "), cli.commission(1, "typed1")
     command = ("supply", "recall", "open", "--class", "I", "--as", "manufacturer-administrator")
-    shown = cli.run(*command, f"01/{PRODUCT}/10/TYPED1", "--yes")
-    assert cli.locate(padded)["holds"] == ["recalled"]
-    assert f"does not cover 01/{PRODUCT}/10/typed1" in shown.err
+    cli.ok(*command, f"01/{PRODUCT}/10/Typed1")
+    assert cli.locate(padded)["holds"] == cli.locate(lower)["holds"] == ["recalled"]
 
 
 @pytest.mark.parametrize("lot", ["L 1", "L#7", "Lé%41/(21)"])
