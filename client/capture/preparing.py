@@ -6,9 +6,9 @@ from functools import partial
 
 from msgspec import structs
 
-from chain.errors import MedlockError, Rejected
+from chain.errors import Rejected
 from client.capture.failures import CaptureFailed
-from client.capture.ledger import VIEW_UNAVAILABLE, Ledger
+from client.capture.ledger import Ledger
 from client.capture.nesting import Nesting
 from client.capture.outsiders import addressed, as_intake
 from client.capture.parts import Division, is_divided, items_of, outline_of, part_id, parts_of
@@ -36,7 +36,8 @@ async def read_document(
     ledger: Ledger, raw: bytes, options: CaptureOptions
 ) -> tuple[PlannedEvent, ...]:
     """Returns the events of the EPCIS document `raw`, in the order of capture. Raises
-    `InvalidDocument`, `CaptureTooLarge` or `CaptureFailed`."""
+    `InvalidDocument`, `CaptureTooLarge` or `CaptureFailed`. To divide an event, it needs the view,
+    and raises an error with the code `VIEW_UNAVAILABLE` without one."""
     document = await ledger.in_thread(partial(_parsed, raw))
     wallet = ledger.wallet
     if options.intake or options.patient is not None:
@@ -94,7 +95,7 @@ async def _divisions(
     def ordered() -> list[tuple[int, Event, bool]]:
         return [(index, event, is_divided(event)) for index, event in in_order(events)]
 
-    nesting = Nesting(partial(_containers_of, ledger))
+    nesting = Nesting(ledger.containers_of)
     earlier: list[Event] = []
     by_position = {}
     by_id: dict[str, Division] = {}  # An error declaration needs the parts of its event.
@@ -111,17 +112,6 @@ async def _divisions(
             by_position[index] = by_id.setdefault(event_id, division)
         earlier.append(event)
     return by_position
-
-
-async def _containers_of(ledger: Ledger, names: list[str]) -> list[str | None]:
-    try:
-        return await ledger.containers_of(names)
-    except MedlockError as error:
-        if error.code != VIEW_UNAVAILABLE:
-            raise
-        # The event must reach the chain all the same. Items are then divided by name, which puts
-        # SSCCs before packs.
-        return [None] * len(names)
 
 
 async def _division(ledger: Ledger, event: Event, event_id: str) -> Division:

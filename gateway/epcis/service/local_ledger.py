@@ -83,9 +83,12 @@ class LocalLedger:
         return await self.value(RECORD.key(record), RECORD) is not None
 
     async def containers_of(self, names: Sequence[str]) -> list[str | None]:
-        return await self._chain.read_goods(
-            lambda snapshot, _: [container_of(snapshot, name) for name in names]
-        )
+        def read(snapshot: Snapshot, _: StateSnapshot) -> list[str | None]:
+            if snapshot.is_behind:
+                raise ViewUnavailable("this node's supply view may lack the latest packings")
+            return [container_of(snapshot, name) for name in names]
+
+        return await self._chain.read_goods(read)
 
     async def owners(self, events: Sequence[Event]) -> Owners:
         def look() -> Owners:

@@ -15,7 +15,7 @@ from client.capture.nesting import Nesting
 from client.capture.parts import part_id
 from client.epcis.identifiers import parse_identifier
 from testnet.goods import events, names
-from tests.gateway.epcis.epcis_client import EpcisClient, encoded, events_in
+from tests.gateway.epcis.epcis_client import EpcisClient, document, encoded, events_in
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, read
 
 pytestmark = pytest.mark.long
@@ -224,13 +224,19 @@ async def test_a_container_is_sent_no_later_than_its_contents(market: Market) ->
         assert all(position[own] <= position[item] for item in links(*contents))
 
 
-async def test_is_captured_while_the_view_is_unavailable(market: Market) -> None:
+@pytest.mark.parametrize("trouble", ["is_view_unavailable", "is_view_stuck"])
+async def test_is_not_divided_without_a_current_view(market: Market, trouble: str) -> None:
     goods = Goods(market, 1, is_divided=True)
     await market.a.captured(*await goods.history())
-    market.harness.solo.is_view_unavailable = True
-    job = await market.a.capture(goods.event("ship"))
-    assert {wait["code"] for wait in job["waiting"]} == {"supply.behind"}
-    market.harness.solo.is_view_unavailable = False
+    setattr(market.harness.solo, trouble, True)
+    await market.register(PRODUCT)
+    shipping = goods.event("ship")
+    reply = await market.a.post("/capture", document(shipping))
+    assert (reply.status, reply.document.get("code")) == (503, "supply.view_unavailable")
+    assert "Retry-After" in reply.headers
+    setattr(market.harness.solo, trouble, False)
+    await market.register(names.gtin(10_104))
+    await market.a.captured(shipping)
     assert (await market.item(goods.packs[0]))["shipment"]
 
 
