@@ -21,6 +21,7 @@ from client.capture.ledger import VIEW_UNAVAILABLE, Ledger
 from client.capture.outsiders import holds_of_intake, is_return
 from client.capture.planning import PlannedEvent
 from client.capture.recordings import record_refused
+from client.capture.unshipped import unshipped_events
 from client.event_capture import EVENTS_MAX
 from ledger.schema.goods import SupplyCapture
 
@@ -49,6 +50,8 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Subm
         submission.failure = failure
     try:
         await _hold_spent_goods(ledger, submission.captured)
+        if submission.failure is None and (unshipped := await unshipped_events(ledger, events)):
+            await commit_all(ledger, unshipped, [])
     except CaptureFailed as failure:
         submission.failure = submission.failure or failure
     submission.record = await _stored_file(ledger, events[0])
@@ -118,6 +121,7 @@ async def check_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> None:
 
 
 async def _try(ledger: Ledger, events: Sequence[PlannedEvent]) -> None:
+    events = [*events, *await unshipped_events(ledger, events)]
     drafts = await missing_among(ledger, await drafts_of(ledger, events))
     if not drafts:
         return

@@ -134,3 +134,20 @@ def test_a_regulator_gives_copied_goods_to_their_holder(cli: SupplyCommands) -> 
     assert "may be dispensed" in cli.output("supply", "verify", pack, "--as", "hospital-b")
     assert "hospital-a" in cli.output("supply", "trace", pack, "--as", "regulator")
     assert "intake.contested" not in cli.output("supply", "alerts", "--as", "regulator")
+
+
+def test_what_a_file_does_not_ship_is_not_usable(cli: SupplyCommands) -> None:
+    lot = names.lot(FOREIGN, "L7")
+
+    def shipping(amount: int, at_ms: int) -> dict[str, object]:
+        quantity = {"epcClass": names.link(lot), "quantity": amount, "uom": "MLT"}
+        return events.shipping("hospital-b", [], "hospital-b", at_ms) | {"quantityList": [quantity]}
+
+    made = events.making("hospital-b", lot, "100", "MLT", "2031-06-30", AT_MS)
+    for shipped in (shipping(60, AT_MS + 1), shipping(30, AT_MS + 2)):
+        file = cli.file("supplier.json", json.dumps(outsiders.supplier_file(made, shipped)))
+        done = cli.ok("supply", "capture", file, "--intake", "--check", "--as", "hospital-b")
+        assert len(done["events"]) == 2
+    rows = cli.ok("supply", "stock", "--as", "hospital-b")["rows"]
+    (row,) = (row for row in rows if row["unit"] == "MLT")
+    assert (row["usable"], row["held"], row["on_the_way"]) == (0, 0, 90)
