@@ -140,6 +140,7 @@ _CONTROLS: Final = (
     "perPage",
     "nextPageToken",
 )
+_CBV_NAMESPACE: Final = re.compile(r"https?://ref\.gs1\.org/cbv/|urn:epcglobal:cbv:")
 _TYPED: Final = re.compile(r"EQ_(bizTransaction|source|destination)_(.+)\Z")
 _AMOUNT: Final = (
     rf"(EQ|GT|GE|LT|LE)_(quantity|percRank|{'|'.join(AMOUNTS)})(?:_([A-Z0-9]{{2,3}}))?\Z"
@@ -451,10 +452,17 @@ class _QueryParser:
         if vocabulary is None:
             return names.word(None, text, self._context.prefixes)
         try:
-            return names.parse_query_term(vocabulary, text, self._context.prefixes)
+            term = names.parse_query_term(vocabulary, text, self._context.prefixes)
         except InvalidMessage:
-            expected = f"a standard {vocabulary.name} or the URI of a custom one"
-            raise _wrong_value(expected, field) from None
+            term = ""
+        # GS1 defines all terms in its own namespace, so any other one there is misspelled.
+        if not term or _CBV_NAMESPACE.match(term):
+            expected = (
+                f"a standard {vocabulary.name}, by itself or after {vocabulary.curie}, "
+                "or the URI of a custom one"
+            )
+            raise _wrong_value(expected, field)
+        return term
 
     def _match(self, facets: tuple[str, ...], values: list[str], field: str) -> Criterion:
         exact, patterns = set(), []
@@ -496,6 +504,8 @@ class _QueryParser:
 
     def _identifier(self, text: str, field: str) -> Identifier:
         expanded = names.expanded(text, self._context.prefixes)
+        if "*" in expanded and expanded.lower().startswith("urn:epc:id:"):
+            raise _wrong_value(_A_PATTERN, field)
         try:
             return names.parse_query_identifier(expanded, self._context.this_year)
         except InvalidMessage as error:
@@ -503,6 +513,10 @@ class _QueryParser:
 
 
 _AN_ITEM: Final = "an individual item or a pattern; use MATCH_epcClass for a lot or product"
+_A_PATTERN: Final = (
+    "no * in a urn:epc:id: value; for a wildcard, use urn:epc:idpat: in a MATCH_ parameter, "
+    "and for a number that contains *, use its GS1 Digital Link"
+)
 _A_CLASS: Final = "a lot or product; use MATCH_epc for an individual item"
 
 

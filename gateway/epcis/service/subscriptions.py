@@ -293,7 +293,12 @@ class Subscriptions:
             query = self._queries.find(subscription.query)
             if query is None:
                 return
-            wanted = query.query(self._queries.this_year()).since(subscription.initial_ms)
+            try:
+                wanted = query.query(self._queries.this_year()).since(subscription.initial_ms)
+            except EpcisProblem as problem:  # The release that stored it has checked less.
+                detail = f"the named query is invalid at {problem.field}: {problem.cause}"
+                await self.webhooks.back_off(name, Fault(problem.code, detail))
+                continue
             # While the event index is rebuilt, it is behind what was already sent.
             bound = await self._indexer.wait_until_settled_past(subscription.sent - 1)
             page = await self._events.next_for_subscriber(

@@ -220,6 +220,30 @@ def test_rejects_a_term_or_identifier_of_the_wrong_kind(name: str, text: str) ->
 
 
 @pytest.mark.parametrize(
+    ("name", "text", "valid_form"),
+    [
+        ("MATCH_epc", "urn:epc:id:sgtin:9521141.001234.*", "urn:epc:idpat:"),
+        ("MATCH_anyEPC", "urn:epc:id:sgtin:9521141.*.*", "urn:epc:idpat:"),
+        ("MATCH_parentID", "URN:EPC:ID:sgtin:9521141.001234.A*", "urn:epc:idpat:"),
+        ("EQ_readPoint", "urn:epc:id:sgln:9521141.00001.*", "urn:epc:idpat:"),
+        ("EQ_bizStep", "cbv:shipping", "cbv:BizStep-"),
+        ("EQ_bizStep", "receiving|https://ref.gs1.org/cbv/shipping", "cbv:BizStep-"),
+        ("EQ_bizStep", "urn:epcglobal:cbv:disp:in_transit", "cbv:BizStep-"),
+        ("EQ_disposition", "cbv:in_transit", "cbv:Disp-"),
+    ],
+)
+def test_names_the_valid_form_of_a_misspelled_value(name: str, text: str, valid_form: str) -> None:
+    with pytest.raises(EpcisProblem) as refused:
+        parse_query((name, text))
+    assert refused.value.status == 400
+    assert valid_form in refused.value.cause
+
+
+def test_a_link_names_a_serial_number_with_an_asterisk() -> None:
+    assert criterion_for("MATCH_epc", "https://id.gs1.org/01/09521141012345/21/A*")
+
+
+@pytest.mark.parametrize(
     "pairs",
     [
         [(SECRET, SECRET)],

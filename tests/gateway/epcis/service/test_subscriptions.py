@@ -16,7 +16,7 @@ from gateway.backup import NAMESPACES, Backup, restore_entries
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.service import subscriptions
 from gateway.epcis.service.indexing import EventIndexer
-from gateway.epcis.service.stored_queries import SUBSCRIPTION
+from gateway.epcis.service.stored_queries import SUBSCRIPTION, NamedQuery
 from gateway.epcis.service.supply import SUBSCRIPTIONS_NAMESPACE, EpcisSettings
 from tests.gateway.epcis.epcis_client import (
     STORED,
@@ -480,3 +480,18 @@ async def test_rejects_invalid_websocket_parameters(harness: Harness, query: str
     with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
         await listening(client, query)
     assert refused.value.status == 400
+
+
+async def test_says_why_a_stored_query_is_not_valid(harness: Harness, receiver: Receiver) -> None:
+    client = EpcisClient(harness.a)
+    assert (await client.get("/events?EQ_bizStep=cbv:shipping")).status == 400
+    subscription = await subscribed(client, receiver)
+    accepted_earlier = NamedQuery("stored", bytes(16), 0, b'{"EQ_bizStep":["cbv:shipping"]}')
+    harness.a.gateway.supply.queries._queries["stored"] = accepted_earlier
+    await client.captured(stored(1))
+
+    async def delivery_error() -> Any:
+        return (await client.get(subscription)).document.get("deliveryError")
+
+    assert "cbv:BizStep-" in (await async_until(delivery_error, "the error"))["detail"]
+    assert (await client.get("/queries/stored/events")).status == 400
