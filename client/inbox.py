@@ -1,14 +1,11 @@
 """The endpoints of the inbox, which lists the writes that were not stored or need a check."""
 
-from collections.abc import Iterator
 from typing import Final, Literal
 
 from chain.types import Milliseconds, PrincipalId
 from client.endpoints import Endpoint, Listing
 from client.redacted import Redacted
 from client.supply.recall_records import MessageId
-from ledger.ids import RANDOM_BYTES, SUFFIX_BYTES, new_record_id
-from ledger.schema.record import RecordEntry
 
 Format = Literal["hl7v2", "fhir", "epcis", "unknown"]
 Content = Literal["kept", "expired", "erased", "missing"]
@@ -98,27 +95,3 @@ INBOX: Final = Listing("/v1/rejected-messages", InboxEntry)
 INBOX_ENTRY: Final = Endpoint("/v1/rejected-messages/{id}", OpenedEntry)
 DISMISS_PATH: Final = "/v1/rejected-messages/{id}/dismiss"
 RETRY_PATH: Final = "/v1/rejected-messages/{id}/retry"
-
-
-# Other members learn of an open entry from a Flag in the patient's emergency summary. Its ID is
-# derived, so readers can tell it without a key. Its odd versions are active.
-
-_FLAG_MARK: Final = b"inboxflag"
-FLAG_SUFFIXES: Final = tuple(_FLAG_MARK + bytes([number]) for number in range(0, 32, 2))
-"""How the ID of an author's Flag for a patient ends. One that is erased gives way to the next. They
-are two apart, because the ID after a record's stands for the copy of a Patient's details."""
-
-
-def flag_ids(patient: bytes, author: bytes) -> Iterator[bytes]:
-    """Yields the IDs that the Flag of `author` for `patient` takes, in order."""
-    for suffix in FLAG_SUFFIXES:
-        yield new_record_id(patient, suffix.rjust(RANDOM_BYTES, b"\0"), author)
-
-
-def is_inbox_flag(record: bytes) -> bool:
-    return record[-SUFFIX_BYTES:-1] == _FLAG_MARK
-
-
-def is_raised(flag: RecordEntry) -> bool:
-    """Returns whether this version of a Flag says that a message awaits a check."""
-    return flag.version % 2 == 1 and not flag.retracted

@@ -15,7 +15,7 @@ from cli.session import Session, member_command
 from client import endpoints
 from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
-from client.inbox import is_inbox_flag, is_raised
+from client.inbox_flags import is_inbox_flag, is_raised
 from client.logged_reading import KEY_GRANT_S
 from ledger.schema.fields import Purpose
 from ledger.schema.record import RecordEntry

@@ -4,6 +4,7 @@ The changes that the chain cannot bring back are counted both in the database an
 it. The database commits first, so it has the lower count only if it has gone back in time.
 """
 
+import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -11,7 +12,7 @@ from threading import Lock
 from typing import Final
 
 from client.files import write_atomically
-from gateway.database import Database, Rows, cursors
+from gateway.database import Database, DatabaseProblem, Rows, cursors
 
 FILE: Final = "app-changes"
 _CURSOR: Final = "apps"
@@ -52,6 +53,16 @@ class Changes:
         """Counts a change without making one, so that every earlier copy of the database is old."""
         with self.counted():
             pass
+
+    async def count_stop(self) -> None:
+        """Waits until it is canceled, and counts that. A copy of the database from while the
+        gateway ran may lack changes that are not counted one by one."""
+        try:
+            await asyncio.Event().wait()
+        finally:
+            if self._database.problem is None:
+                with suppress(DatabaseProblem):  # The database reports the problem itself.
+                    self.count()
 
     def notice_loss(self) -> None:
         """Handles any loss now. Writes nothing unless there is one."""

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from client.inbox import is_inbox_flag
+from client.inbox_flags import is_inbox_flag
 from gateway.core.chain import Chain
 from gateway.core.follower import BlockReader, FollowedBlock
 from gateway.index.search.index import IndexedRecord

@@ -22,7 +22,6 @@ from struct import Struct
 from typing import Final, NamedTuple, TypeVar
 
 from chain.types import DAY_MS
-from client.inbox import is_inbox_flag
 from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.core.marks import ChainMarks
@@ -35,7 +34,7 @@ from gateway.fhir.search.entry import Entry, Token
 from gateway.index.coverage import Stage
 from gateway.index.record_index import BATCH_RECORDS_MAX, RecordIndex
 from gateway.keys.vault import Vault
-from gateway.records.emergency_details import original_of
+from gateway.records.emergency_details import is_derived
 from gateway.records.erasure import approved_erasures
 from ledger import queries
 from ledger.access import patient_queries
@@ -272,7 +271,6 @@ class OutsideNames(BlockConsumer):
                     hidden.update(self._names_in_content(state, owner, erased))
                 except DamagedRow:  # It cannot be rebuilt, and the erasure must still delete it.
                     _LOG.error("a row is damaged, so a feed may bring back some erased records")
-                    is_lost = True
         if is_lost:
             self.on_lost()
         self._store(
@@ -291,7 +289,7 @@ class OutsideNames(BlockConsumer):
         unindexed = {
             record[-SUFFIX_BYTES:]: record
             for record in erased
-            if record not in indexed and _had_names(state, record)
+            if record not in indexed and not is_derived(state, record)
         }
         return len(self._erased(unindexed)) < len(unindexed)
 
@@ -392,10 +390,6 @@ class OutsideNames(BlockConsumer):
 def _is_current(state: DecodedState, record: bytes) -> bool:
     entry = queries.record(state, record)
     return entry is not None and not entry.retracted and not is_record_erased(state, record)
-
-
-def _had_names(state: DecodedState, record: bytes) -> bool:
-    return original_of(state, record) is None and not is_inbox_flag(record)
 
 
 def _extent(state: DecodedState, erasure: ErasureEntry, record: bytes) -> Extent:

@@ -23,7 +23,7 @@ from chain.errors import InvalidMessage
 from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from client.fhir_json import Value, parse
-from client.inbox import is_inbox_flag
+from client.inbox_flags import is_inbox_flag
 from gateway.core.chain import Chain
 from gateway.core.contents import WHOLE_BYTES_MAX, Contents, Sealed, ciphertexts, name_of
 from gateway.core.errors import ReadError, Unavailable

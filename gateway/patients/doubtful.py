@@ -24,7 +24,7 @@ from gateway.fhir.references import relative
 from gateway.fhir.separation import resource_in
 from gateway.patients.known_patients import KnownPatients
 from gateway.patients.persons import Persons
-from gateway.records.emergency_details import original_of
+from gateway.records.emergency_details import is_derived
 from gateway.records.permissions import Requester
 from gateway.records.reading import AuditedReader, Opened
 from gateway.records.sources import is_gone, sources_of
@@ -163,7 +163,7 @@ class Doubts:
                 start_ms = period.start_ms
                 if moved := MOVED.get(state, record):
                     start_ms = max(start_ms, (moved.moved_ms or MILLISECONDS_MAX) + 1)
-                is_own = last.organization == self._chain.member and not original_of(state, record)
+                is_own = last.organization == self._chain.member and not is_derived(state, record)
                 if not is_own or last.timestamp_ms < start_ms or is_gone(state, record):
                     continue
                 for entry in queries.record_versions(state, record, last.version):

@@ -38,7 +38,7 @@ from gateway.keys.rights import IDENTITY_ACTIONS, changes_in
 from gateway.keys.vault import Vault
 from gateway.patients.known_patients import AnotherPerson
 from gateway.patients.persons import Persons
-from gateway.records.emergency_details import copy_id, copy_of, original_of
+from gateway.records.emergency_details import copy_id, copy_of, is_derived, original_of
 from gateway.records.permissions import Requester
 from gateway.records.reading import AuditedReader, Opened
 from gateway.records.writing import Destination, Draft, RecordWriter
@@ -554,7 +554,7 @@ class PatientRepairs:
                 if entry.organization in (authors or {self._chain.member})
                 and not is_record_erased(state, record)
                 and not is_unfinished_copy(state, record)
-                and not original_of(state, record, entry)
+                and not is_derived(state, record, entry)
             ]
 
     async def _read(

@@ -5,6 +5,7 @@ A copy's ID follows that of its Patient, so every gateway can tell one without d
 
 from typing import Final
 
+from client.inbox_flags import is_inbox_flag
 from ledger.ids import OWNER_BYTES, are_built_in, new_record_id, organization_owner, owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.schema.record import RECORD, RecordEntry
@@ -46,6 +47,11 @@ def original_of(
     if stored is None or stored.organization != entry.organization:
         return None
     return original
+
+
+def is_derived(state: EntryReader, record: bytes, entry: RecordEntry | None = None) -> bool:
+    """Returns whether a gateway keeps `record` by itself, as such a copy or as its inbox's Flag."""
+    return is_inbox_flag(record) or original_of(state, record, entry) is not None
 
 
 def _shifted(record: bytes, author: bytes, step: int) -> bytes:

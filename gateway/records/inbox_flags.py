@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from client.inbox import flag_ids, is_raised
+from client.inbox_flags import flag_ids, is_raised
 from gateway.core.errors import ReadError
 from gateway.records.permissions import Permissions
 from ledger.ids import emergency_summary

@@ -9,7 +9,7 @@ from itertools import product, takewhile
 from typing import Final
 
 from chain.types import PrincipalKind
-from client.inbox import is_inbox_flag
+from client.inbox_flags import is_inbox_flag
 from gateway.core.errors import Denied, Erased, ReadError, Retracted, TooLarge, Unknown
 from gateway.records.emergency_details import original_of
 from gateway.records.permitted_periods import GroupKey

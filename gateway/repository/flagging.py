@@ -12,7 +12,7 @@ from typing import Final
 
 from chain.errors import MedlockError, Rejected
 from client.fhir_json import canonical
-from client.inbox import FLAG_SUFFIXES, is_raised
+from client.inbox_flags import FLAG_SUFFIXES, is_raised
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import CAUSES_URI
 from gateway.records.inbox_flags import current_flag

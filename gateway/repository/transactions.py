@@ -20,7 +20,6 @@ from client.crypto.content import sealed_size
 from client.crypto.sealing import Random, seeded
 from client.displays import has_unidentified
 from client.fhir_json import canonical, parse
-from client.inbox import is_inbox_flag
 from gateway.core.errors import Denied, Erased, TooLarge, Unavailable
 from gateway.fhir.bundles import Entry
 from gateway.fhir.careplans import without_ledger_extensions
@@ -38,7 +37,7 @@ from gateway.fhir.references import references, relative
 from gateway.fhir.search.extract import VALUES_MAX, extract, referenced_records
 from gateway.index.record_index import IndexItem
 from gateway.index.used_keys import KeyUse, key_reused
-from gateway.records.emergency_details import original_of
+from gateway.records.emergency_details import is_derived
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
 from gateway.repository import client_ids, ledger_resources, naming
@@ -812,7 +811,7 @@ class Transaction:
         record = self._record_of(step)
         entry = self._entry_of(state, record)
         url = step.entry.request_expression("url")
-        if record is None or entry is None or _is_gateways_own(state, record, entry):
+        if record is None or entry is None or is_derived(state, record, entry):
             if step.action == "update":
                 text = "ids of 32 or 64 hex digits are reserved for the server"
                 fix = "create the resource with POST, or choose a different id"
@@ -959,8 +958,3 @@ def _unwritten_result(step: Step) -> StepResult:
     """Returns the result of a bundle entry that writes nothing: a conditional create that found a
     match, a create or delete that has already happened, or a read, which is executed elsewhere."""
     return StepResult(step, 204 if step.action == "delete" else 200, step.id)
-
-
-def _is_gateways_own(state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
-    """Returns whether the gateway derives `record` from other data, so no client may change it."""
-    return is_inbox_flag(record) or original_of(state, record, entry) is not None

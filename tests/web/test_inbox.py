@@ -3,13 +3,14 @@
 import socket
 
 import pytest
+import requests
 from playwright.sync_api import Page, expect
 
 from tests.support.randomness import random_bytes
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 from tests.web.checks import check
 from tests.web.harness import ROOT, Consortium, Devices
-from tests.web.patients import go, press, shows
+from tests.web.patients import Patient, go, press, shows
 
 SAMPLES = ROOT / "configs" / "samples" / "inbox"
 WARNING = "Something that another system sent about this patient needs a check"
@@ -127,3 +128,34 @@ def test_markup_stays_text_and_a_dismissal_ends_the_warning(
     page.go_back()
     shows(page, "This message is no longer in the inbox.")
     check(page)
+
+
+def test_the_patient_and_another_hospital_are_warned_and_see_no_flag(
+    devices: Devices, consortium: Consortium, doctor: str
+) -> None:
+    patient = Patient(consortium, devices)
+    patient.do("consent", "grant", "hospital-b")
+    before = patient.do("record", "list", "--patient", patient.id)
+    dose = {
+        "resourceType": "Immunization",
+        "patient": {"reference": f"Patient/{patient.id}"},
+        "lotNumber": "AB1234",
+    }
+    headers = {"Authorization": f"Bearer {consortium.local.token('hospital-a')}"}
+    url = f"{consortium.base('hospital-a')}/fhir/R4/Immunization"
+    assert not requests.post(url, json=dose, headers=headers, timeout=TIMEOUT_S).ok
+    flagged = before | {"unchecked_at": ["hospital-a"]}
+    until(lambda: patient.do("record", "list", "--patient", patient.id) == flagged)
+
+    outsider = consortium.new_staff("clinician", "hospital-b")
+    for page in (
+        patient.open("record"),
+        devices.open(outsider, f"clinician/read?patient={patient.id}"),
+    ):
+        shows(page, "is waiting for a check there", "amoxicillin")
+        expect(page.get_by_role("main")).not_to_contain_text("A message about this patient awaits")
+        expect(page.get_by_role("main")).not_to_contain_text("could not be opened")
+        check(page)
+    (entry, *_) = consortium.do(doctor, "inbox", "list")["entries"]
+    consortium.do(doctor, "inbox", "dismiss", entry["id"])
+    until(lambda: patient.do("record", "list", "--patient", patient.id) == before)

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
-from client.inbox import INBOX, is_inbox_flag
+from client.inbox import INBOX
+from client.inbox_flags import is_inbox_flag
 from gateway.repository import flagging
 from ledger.ids import emergency_summary
 from tests.gateway.fhir.http.outcomes import causes

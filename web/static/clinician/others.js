@@ -6,7 +6,7 @@ import { Samples } from "../lib/samples.js";
 import { Choices, Details, Field, Form, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { t, time } from "../lib/i18n.js";
 import { all } from "../record/values.js";
-import { awaitedMembers } from "./patients.js";
+import { namedIn } from "./warnings.js";
 import { SEXES, inWords } from "./person.js";
 /** @import {Session} from "../lib/session.js" */
 
@@ -131,7 +131,7 @@ async function match(session, values, members) {
     askedMs: session.clockMs(),
     purpose,
     hits: match.map(hitOf),
-    missing: awaitedMembers(all({ outcome }, "outcome.resource"), "member"),
+    missing: namedIn(all({ outcome }, "outcome.resource.issue"), "awaited-member"),
   };
 }
 

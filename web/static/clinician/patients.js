@@ -8,20 +8,21 @@ import { Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { all } from "../record/values.js";
 import { WITH_PERSON, describedIn, inWords, leading } from "./person.js";
+import { causesOf, issuesIn } from "./warnings.js";
 /** @import {Person} from "./person.js" */
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @typedef {PageProps & {patient: string}} PatientProps */
 /**
- * @typedef {{resources: any[], described: Person[], total: number, isIncomplete: boolean, isPartial: boolean, outcomes: any[]}} Found
+ * @typedef {{resources: any[], described: Person[], total: number, causes: string[], isPartial: boolean, issues: any[]}} Found
+ *   `causes` say why the record may be incomplete.
  *   `total` is the number of resources on all pages, or 0 after the last page.
  */
 
 /** The limit is low because every match appears in that patient's access log. */
 const FOUND_MAX = 10;
 const PAGE_SIZE = 1000;
-const INBOX_ENTRY = "urn:medlock:extension:inbox-entry";
 
 /**
  * Wraps a page that requires `patient` in its URL.
@@ -66,28 +67,6 @@ export const BackToRecord = ({ patient }) =>
 export const CorrectLink = ({ patient }) =>
   html`<p><a href=${href("clinician/correct", { patient })}>${t("clinician.correct.nav")}</a></p>`;
 
-/**
- * Returns the members whose key grants or key shares the OperationOutcomes report as missing.
- * @param {any[]} outcomes @param {"member" | "custodian"} role @returns {string[]}
- */
-export function awaitedMembers(outcomes, role) {
-  const named = outcomes
-    .flatMap((each) => all(each, "issue.extension"))
-    .filter(({ url }) => url === `urn:medlock:extension:awaited-${role}`);
-  return [...new Set(named.map((each) => each.valueIdentifier.value))];
-}
-
-/**
- * Returns the IDs of the inbox entries that the issues of an OperationOutcome warn of.
- * @param {any[]} issues @returns {string[]}
- */
-export function unstoredEntries(issues) {
-  const named = issues
-    .flatMap((issue) => all(issue, "extension"))
-    .filter(({ url }) => url === INBOX_ENTRY);
-  return [...new Set(named.map(({ valueString }) => valueString))];
-}
-
 /** @param {{entry?: any[]}} bundle */
 const resourcesOf = ({ entry = [] }) =>
   entry.filter(({ search }) => search.mode === "match").map(({ resource }) => resource);
@@ -101,9 +80,9 @@ const resourcesOf = ({ entry = [] }) =>
 export async function everything(session, patient, purpose = "TREAT", show = () => true) {
   const headers = { "Purpose-Of-Use": purpose, ...WITH_PERSON };
   const byId = new Map();
-  const outcomes = [];
+  const issues = [];
   const described = [];
-  let [query, isIncomplete, isPartial] = [`?_count=${PAGE_SIZE}`, false, false];
+  let [query, hasChanged, isPartial] = [`?_count=${PAGE_SIZE}`, false, false];
   for (let firstTotal; ;) {
     const bundle = await session.get(`/fhir/R4/Patient/${patient}/$everything${query}`, {
       headers,
@@ -113,28 +92,19 @@ export async function everything(session, patient, purpose = "TREAT", show = () 
     const next = bundle.link.find((/** @type {any} */ each) => each.relation === "next");
     const total = Number(bundle.total);
     firstTotal ??= total;
-    const reported = all(bundle, "entry").filter(({ search }) => search.mode === "outcome");
-    outcomes.push(...reported.map(({ resource }) => resource));
-    // The page has its own wording for writes that were not stored, and for the warning that every
-    // emergency result carries.
-    const issues = reported.flatMap((entry) => all(entry, "resource.issue"));
-    const warnings = issues
-      .filter((issue) => !unstoredEntries([issue]).length)
-      .flatMap((issue) => all(issue, "details.coding.code"));
+    issues.push(...issuesIn(bundle));
     // An entry that is written between two pages may belong on a page that was already read.
-    isIncomplete ||=
-      warnings.some((code) => code !== "search.emergency") ||
-      total !== firstTotal ||
-      (!next && byId.size !== total);
+    hasChanged ||= total !== firstTotal || (!next && byId.size !== total);
+    const causes = [...new Set([...causesOf(issues), ...(hasChanged ? ["unavailable"] : [])])];
     isPartial ||= all(bundle, "meta.tag.code").includes("partial");
     const resources = [...byId.values()];
     const found = {
       resources,
       described: [...described],
       total: next ? Math.max(total, byId.size + 1) : 0,
-      isIncomplete,
+      causes,
       isPartial,
-      outcomes,
+      issues: [...issues],
     };
     if (!next || !show(found)) return found;
     query = new URL(next.url, location.href).search;
@@ -152,7 +122,8 @@ export async function search(session, type, criteria) {
     body: new URLSearchParams(criteria),
   });
   const total = Number(bundle.total);
-  return { total, resources: resourcesOf(bundle), described: describedIn(bundle) };
+  const causes = causesOf(issuesIn(bundle));
+  return { total, resources: resourcesOf(bundle), described: describedIn(bundle), causes };
 }
 
 /** Returns who a patient is. This is a logged read. @param {Session} session @param {string} patient */
@@ -192,7 +163,9 @@ function matchesIn(session, described, byRecord) {
  * @param {{session: Session, byRecord?: boolean, children: (patient: string, person: string) => unknown}} props
  */
 export function PatientSearch({ session, byRecord, children }) {
-  const [found, setFound] = useState(/** @type {{total: number, matches: any[]} | null} */ (null));
+  const [found, setFound] = useState(
+    /** @type {{total: number, matches: any[], causes: string[]} | null} */ (null),
+  );
 
   /** @param {{name: string, birthdate: string, identifier: string}} values */
   async function find({ name, birthdate, identifier }) {
@@ -206,8 +179,8 @@ export function PatientSearch({ session, byRecord, children }) {
       .map(([key, value]) => [key, value.replace(/[\\$|,]/g, "\\$&")]);
     if (!criteria.length) throw new Problem("search.no_person");
     criteria.push(["_count", String(FOUND_MAX)]);
-    const { total, described } = await search(session, "Patient", criteria);
-    setFound({ total, matches: await matchesIn(session, described, byRecord) });
+    const { total, described, causes } = await search(session, "Patient", criteria);
+    setFound({ total, causes, matches: await matchesIn(session, described, byRecord) });
   }
 
   return html`
@@ -222,6 +195,7 @@ export function PatientSearch({ session, byRecord, children }) {
     <p aria-live="polite">
       ${found && (found.total > FOUND_MAX ? t("clinician.search.too_many") : t("clinician.search.found", { count: found.matches.length }))}
     </p>
+    ${found?.causes.map((cause) => html`<p class="muted">${t(cause === "other-authors" ? "clinician.search.other_authors" : "clinician.search.incomplete")}</p>`)}
     <ul class="list">
       ${found?.matches.map(({ id, person }) => html`<li key=${id}>${children(id, person)}</li>`)}
     </ul>

@@ -11,10 +11,10 @@ import { Files } from "../record/files.js";
 import { applies, itemOf } from "../record/summary.js";
 import { all, text } from "../record/values.js";
 import { RecordView } from "../record/view.js";
-import { aboutPatient, awaitedMembers, everything, unstoredEntries } from "./patients.js";
+import { aboutPatient, everything } from "./patients.js";
 import { Ask } from "./ask.js";
-import { EntryLinks } from "./inbox-links.js";
 import { SEXES, inWords, leading } from "./person.js";
+import { RecordWarnings, namedIn } from "./warnings.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {FileProps} from "../record/files.js" */
 /** @import {Item} from "../record/summary.js" */
@@ -43,10 +43,9 @@ export function Read({ session, patient, query, Frame = Page }) {
   );
   const sex = SEXES.slice(1).filter((known) => isEmergency && known === person.sex);
   const { allergies, medicines } = Object.groupBy(items?.filter(applies) ?? [], (it) => it.group);
-  const issues = load.data?.outcomes.flatMap((outcome) => all(outcome, "issue")) ?? [];
-  const unstored = unstoredEntries(issues);
+  const causes = load.data?.causes ?? [];
   // What is missing may be an allergy, so an incomplete record must not count them.
-  const isIncomplete = load.data?.isIncomplete || unstored.length > 0;
+  const isIncomplete = causes.length > 0;
   const answer = () =>
     resources
       ? t(isIncomplete ? "clinician.read.answer_incomplete" : "clinician.read.answer", {
@@ -68,20 +67,13 @@ export function Read({ session, patient, query, Frame = Page }) {
     return session.get(path, { headers: { "Purpose-Of-Use": purpose } });
   }
   const outcome = whole.error instanceof Problem ? whole.error.document : {};
-  const outcomes = [...(load.data?.outcomes ?? []), outcome];
+  const issues = [...(load.data?.issues ?? []), ...all(outcome, "issue")];
   const ask = html`<${Ask} session=${session} patient=${patient} />`;
 
   // The emergency link is outside the page content, so that it remains if reading fails.
   return html`
     <${Frame} title=${t("clinician.read.title")} answer=${answer} load=${load}>
-      ${load.data?.isIncomplete && html`<p class="notice bad">${t("clinician.read.missing")}</p>`}
-      ${
-        unstored.length > 0 &&
-        html`<div class="notice bad">
-          <p>${t("clinician.read.unstored")}</p>
-          <${EntryLinks} ids=${unstored} />
-        </div>`
-      }
+      <${RecordWarnings} ...${{ session, causes, issues }} />
       ${query.card === "old" && html`<p class="notice warning">${t("clinician.read.old_card")}</p>`}
       ${load.data?.isPartial && !isEmergency && html`<p class="notice warning">${t("clinician.read.partial")}</p>`}
       ${
@@ -91,8 +83,8 @@ export function Read({ session, patient, query, Frame = Page }) {
         </p>`
       }
     <//>
-    ${awaitedMembers(outcomes, "member").map((id) => html`<p class="notice bad">${t("clinician.read.awaited", { member: session.nameOf(id) })}</p>`)}
-    ${awaitedMembers(outcomes, "custodian").map((id) => html`<p class="notice warning">${t("clinician.read.awaited_custodian", { member: session.nameOf(id) })}</p>`)}
+    ${namedIn(issues, "awaited-member").map((id) => html`<p class="notice bad">${t("clinician.read.awaited", { member: session.nameOf(id) })}</p>`)}
+    ${namedIn(issues, "awaited-custodian").map((id) => html`<p class="notice warning">${t("clinician.read.awaited_custodian", { member: session.nameOf(id) })}</p>`)}
     <div class="actions">
       ${link("emergency", resources ? "secondary" : "danger")}
       ${resources && !isEmergency && [link("plan"), link("transfer"), link("repair"), query.home && link("join")]}

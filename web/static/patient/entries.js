@@ -15,6 +15,8 @@ import { Patient } from "./patient.js";
 export { emergencySummary, restrictedCategory };
 
 const BATCH_SIZE = 50;
+/** Matches the IDs of `client/inbox_flags.py`, whose odd versions are active. */
+const INBOX_FLAG = /696e626f78666c6167..$/;
 const NO_LABEL = { kind: "", date: "", code: "", title: "" };
 /** @type {Map<string, RecordReader>} */
 const readers = new Map();
@@ -37,14 +39,17 @@ function readerOf(patient, id) {
 
 /**
  * Lists the entries that are not erased or retracted, without decrypting them. A proxy without read
- * permission gets none.
+ * permission gets none. A hospital's Flag about its inbox is no entry, and sets `uncheckedAt`.
  * @param {Patient} patient @returns {Promise<Listed[]>}
  */
 async function storedOf(patient) {
   if (!patient.may("read")) return [];
   const all = await patient.gather((id) => readerOf(patient, id).list(patient.categories));
   await forgetErased(patient, all);
-  return all.filter((each) => each.record.content && !each.erased);
+  const stored = all.filter((each) => each.record.content && !each.erased);
+  const raised = stored.filter(({ id, record }) => INBOX_FLAG.test(id) && record.version % 2);
+  patient.uncheckedAt = [...new Set(raised.map(({ record }) => record.organization))];
+  return stored.filter(({ id }) => !INBOX_FLAG.test(id));
 }
 
 /**

@@ -81,8 +81,9 @@ export function Opened({ patient, listed, kinds, show }) {
     if (!entry || (version && Number(version) !== entry.record.version)) return null;
     return (await openEntry(patient, entry)).resource;
   }
+  const uncheckedAt = patient.uncheckedAt.map((member) => patient.session.nameOf(member));
   return html`<${Owner.Provider} value=${patient}
-    >${show({ ...state, Entry: OwnEntry, read, whose: patient.id })}<//
+    >${show({ ...state, Entry: OwnEntry, read, whose: patient.id, uncheckedAt })}<//
   >`;
 }
 

@@ -19,6 +19,8 @@ export const entriesModule = () => import("./entries.js").catch(unreachable);
 export class Patient {
   /** The person's other IDs, or null if they are unknown. @type {Link[] | null} */
   links = null;
+  /** The hospitals whose inbox has a message about the person. @type {string[]} */
+  uncheckedAt = [];
 
   /** @param {Session} session @param {string} id @param {any} appointment Set for a proxy. */
   constructor(session, id, appointment = null) {

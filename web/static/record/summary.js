@@ -20,6 +20,7 @@ import { all, dayOf, text, texts } from "./values.js";
  * @property {string} [whose] The ID of the patient, whose name is then shown.
  * @property {number} [total] The number of items once all are decrypted.
  * @property {boolean} [isWhole] Whether the user's access covers the whole record.
+ * @property {string[]} [uncheckedAt] The hospitals at which a message about it awaits a check.
  * @property {boolean} [isFlat] Lists every entry once and in full, for printing.
  * @property {import("./files.js").FileProps["read"]} [read] Returns the resource of any item.
  */
@@ -149,7 +150,8 @@ export function Fold({ summary, open, children }) {
  * earlier "latest result" could be wrong.
  * @param {ViewProps & {children: Children}} props
  */
-export function Summary({ items, Entry, total = 0, isWhole, whose, isFlat, read, children }) {
+export function Summary({ items, Entry, total = 0, uncheckedAt = [], ...props }) {
+  const { isWhole, whose, isFlat, read, children } = props;
   const around = useMemo(() => ({ ...contextOf(items), isFlat, read }), [items, isFlat]);
   // A prescription states its Medication, which would look like a second, past medicine.
   const stated = useMemo(
@@ -158,7 +160,8 @@ export function Summary({ items, Entry, total = 0, isWhole, whose, isFlat, read,
   );
   const isLoading = items.length < total;
   const failed = items.filter(({ error }) => error).length;
-  const isKnown = isWhole && !failed && !items.some(({ kind }) => OPAQUE.includes(kind));
+  const hasOpaque = items.some(({ kind }) => OPAQUE.includes(kind));
+  const isKnown = isWhole && !failed && !hasOpaque && !uncheckedAt.length;
   const named = items.filter(({ kind, resource }) => kind === "Patient" && resource?.name);
   // A merged or joined ID may have a misspelled or provisional name.
   const own = named.filter(({ id }) => whose && id.startsWith(whose));
@@ -194,6 +197,7 @@ export function Summary({ items, Entry, total = 0, isWhole, whose, isFlat, read,
       }
       ${whose && names.length > 0 && html`<h2>${t("record.whose", { name: [...new Set(names)].join(" / ") })}</h2>`}
       ${failed > 0 && html`<p class="notice bad">${t("record.failed", { count: failed })}</p>`}
+      ${uncheckedAt.map((member) => html`<p class="notice bad">${t("record.unchecked_at", { member })}</p>`)}
       <div class="essentials">${card("allergies")}${card("medicines")}</div>
       ${!isLoading && children}
     </div>
