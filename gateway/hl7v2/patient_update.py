@@ -104,7 +104,8 @@ def update_patient(
     stated, stored = structs.replace(details(pid.resource), numbers=()), details(before)
     differing = _differences(store, known, stated, stored)
     # In a merge, the details may well be those of the other registration.
-    if not person.prior and store.known_patients.fits_another_better(known.record, stated):
+    may_be_twin = not person.prior and fit(stated, stored) is not Fit.EXACT
+    if may_be_twin and store.known_patients.fits_another_better(known.record, stated):
         raise another_person(differing or ("name.given",))
     if differing and not _may_correct(arrival, known, before, differing):
         warning = _tolerated(store, arrival, known, former, differing)

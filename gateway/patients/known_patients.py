@@ -25,7 +25,7 @@ from gateway.fhir.demographics import (
     losses,
     says_less,
 )
-from gateway.patients.given_names import Fit, fit
+from gateway.patients.given_names import fit
 from gateway.patients.persons import Correction, PatientEntry, Persons
 from ledger.identity.links import person_of
 from ledger.identity.persons import are_separated, survivor
@@ -149,7 +149,7 @@ class KnownPatients:
         closer to them than those of the Patient `record` are. A name that is missing is neither."""
         state, patient = self._state(), owner_of(record)
         own = [fit(person, known) for known in self._details(state, patient) if known.givens]
-        if not person.givens or not own or Fit.EXACT in own:
+        if not person.givens or not own:
             return False
         others = self._others_who_fit(state, patient, person)
         return any(known.givens and fit(person, known) > max(own) for known in others)
