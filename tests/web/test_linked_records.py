@@ -105,6 +105,10 @@ def test_two_cards_sign_and_the_first_covers_both_until_the_join_is_undone(
     shows(helper, "Hemophilia", "amoxicillin")
     expect(helper.get_by_role("main")).not_to_contain_text("Sprained ankle")
     shows(patient.open("permissions"), "Hospital A may read", "Only your other card can end this")
+    request = patient.run_about("hospital-a", "access", "request")["request"]
+    wait(consortium.wait_for_agreement())
+    denied = consortium.run("access", "decide", request, "--deny", "--as", patient.name)
+    assert "of a linked ID stays in force" in denied.err
 
     guest.do(guest.doctor, "record", "get", guest.record)
     go(phone, "Who looked")
