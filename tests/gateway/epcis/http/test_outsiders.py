@@ -328,14 +328,14 @@ async def test_an_intake_that_was_refused_halfway_continues(market: Market) -> N
     file = supplier_file(other, *delivery)
     job = await take_in(market.b, file)
     assert job["success"], job
-    assert written(market) == (5, 2)
+    assert written(market) == (6, 2)  # The pack that is not shipped gets a hold.
 
     # A corrected file is kept too, although it starts and ends with the same events.
     more = outsiders.made([names.pack(FOREIGN, "d")])
     file["epcisBody"]["eventList"].append(more)
     corrected = await take_in(market.b, file)
     assert corrected["intakeRecord"] != job["intakeRecord"]
-    assert written(market) == (6, 3)
+    assert written(market) == (8, 3)
 
 
 async def test_a_customer_returns_no_more_of_a_lot_than_it_still_has(market: Market) -> None:

@@ -50,7 +50,7 @@ async def test_an_implant_is_found(market: Market, step: str, device: str) -> No
     await give(market, "bob", names.link(SECOND), bizStep=step)
     assert await found(market, await market.recall(LOT)) == {"ann", "bob"}
     assert await found(market, await market.recall(device)) == {"ann"}
-    assert ((await market.item(SECOND))["status"] == "administered") == (step == "installing")
+    assert (await market.item(SECOND))["status"] == "administered"
 
 
 @pytest.mark.parametrize("step", ["installing", "dispensing", "https://ward.example/administering"])
@@ -205,17 +205,16 @@ AGAIN = {"eventID": "urn:example:again"}
 
 @with_any_grace_period
 @pytest.mark.parametrize("goods", [STRAY, BOX], ids=["pack", "container"])
-async def test_an_error_declaration_ends_a_rejected_packing(market: Market, goods: str) -> None:
+async def test_a_rejected_packing_counts_even_once_it_is_withdrawn(market: Market, goods: str) -> None:
     await fill_tote(market)
     await give(market, "ann", names.link(TOTE))
     recall = await market.recall(STRAY_LOT)
-    steps = [({}, True), (AGAIN, True), (AGAIN | DECLARED, True), (DECLARED, False)]
-    for change, is_listed in steps:
+    for change in ({}, AGAIN, AGAIN | DECLARED, DECLARED):
         packing = STRAY_PACKING | {"childEPCs": [names.link(goods)]}
         await market.b.post("/events", document(packing | change))
-        assert await found(market, recall) == ({"ann"} if is_listed else set())
+        assert await found(market, recall) == {"ann"}
     await market.pass_grace_period()
-    assert await found(market, recall) == set()
+    assert await found(market, recall) == {"ann"}
 
 
 @pytest.mark.parametrize("scope", [STRAY, STRAY_LOT])
