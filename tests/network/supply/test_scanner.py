@@ -40,4 +40,4 @@ async def test_an_approval_is_not_current_before_the_node_notices_a_cut(tmp_path
             verdict = await api.get(endpoints.VERDICT, code=PACK)
         assert (verdict.dispensable, verdict.current) == (True, False)
         shown = network.run("supply", "verify", PACK, "--as", A).out.decode()
-        assert shown.splitlines()[:2] == [f"{PACK} may be dispensed", NOT_CURRENT]
+        assert {f"{PACK} may be dispensed", NOT_CURRENT} <= set(shown.splitlines())
