@@ -205,7 +205,9 @@ AGAIN = {"eventID": "urn:example:again"}
 
 @with_any_grace_period
 @pytest.mark.parametrize("goods", [STRAY, BOX], ids=["pack", "container"])
-async def test_a_rejected_packing_counts_even_once_it_is_withdrawn(market: Market, goods: str) -> None:
+async def test_a_rejected_packing_counts_even_once_it_is_withdrawn(
+    market: Market, goods: str
+) -> None:
     await fill_tote(market)
     await give(market, "ann", names.link(TOTE))
     recall = await market.recall(STRAY_LOT)
