@@ -24,7 +24,6 @@ from gateway.backup import Backup
 from gateway.core.changes import mark_restored
 from gateway.database import DatabaseProblem
 from gateway.keys.vault import VAULT_KEY
-from ledger.switch import RETIRED_RELEASE
 from node.operator.directory import Directory
 from node.operator.errors import BackupIncomplete, BackupOutdated, InvalidArgument, OperatorError
 from node.operator.keys import (
@@ -180,7 +179,7 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
     _print(
         found,
         f"The keys' passphrase {source}.\n"
-        f"If the chain began with Medlock {RETIRED_RELEASE}, first run medlock chain import.\n"
+        "To fetch the chain quickly, first run medlock node find-peers and medlock chain import.\n"
         f"Next: medlock run --dir {path}",
     )
     if found.database_problem is not None:

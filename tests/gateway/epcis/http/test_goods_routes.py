@@ -43,6 +43,12 @@ async def test_a_pack_of_a_missing_case_has_not_been_received(market: Market) ->
     assert await advice(market, OTHER) == ([], "compare_label")
 
 
+async def test_a_recalled_pack_is_not_approved(market: Market) -> None:
+    await deliver_one_of_two_cases(market)
+    await market.recall(LOT)
+    assert await advice(market, LABEL) == (["recalled"], "follow_recall")
+
+
 async def test_a_dropped_separator_gets_a_hint_about_the_scanner(market: Market) -> None:
     await deliver_one_of_two_cases(market)
     for fields in ("10L121SERIAL00471", "10L117310630", "21OTHER10L117310630"):
