@@ -9,6 +9,8 @@ from client.supply.recall_records import MessageId
 
 Format = Literal["hl7v2", "fhir", "epcis", "unknown"]
 Content = Literal["kept", "expired", "erased", "missing"]
+RESTORED: Final = "gateway.restored"
+"""The code of the entry which says that the gateway has lost data. It stands for no write."""
 STORED_CODES: Final = frozenset(
     {
         "hl7v2.details_changed",

@@ -6,7 +6,7 @@ from chain.document import to_document
 from cli.arguments import PRINCIPAL_ID, hex_id
 from cli.output import format_time, lines, print_document, print_list, table
 from cli.session import Session, member_command, personal_command
-from client.inbox import STORED_CODES, Details, OpenedEntry
+from client.inbox import RESTORED, STORED_CODES, Details, OpenedEntry
 from client.supply.recall_records import MESSAGE_ID_BYTES
 from node.operator.errors import Exit
 
@@ -92,15 +92,20 @@ async def dismiss(session: Session, entries: tuple[bytes, ...]) -> None:
 inbox.add_command(dismiss)
 
 
+def _state(code: str) -> str:
+    if code == RESTORED:
+        return "every chart warns until this is dismissed"
+    return "stored, but it needs a check" if code in STORED_CODES else "not stored"
+
+
 def _summary(opened: OpenedEntry) -> str:
-    is_stored = opened.entry.code in STORED_CODES
     return lines(
         {
             "received": format_time(opened.entry.time_ms),
             "sender": opened.entry.sender,
             "label": opened.label,
             "code": opened.entry.code,
-            "state": "stored, but it needs a check" if is_stored else "not stored",
+            "state": _state(opened.entry.code),
             "error": opened.error,
         }
     )

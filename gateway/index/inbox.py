@@ -18,7 +18,7 @@ from chain.block import Header
 from chain.errors import InvalidMessage
 from chain.types import DAY_MS
 from client.charsets import UTF_8, decode
-from client.inbox import Details, Format, InboxEntry
+from client.inbox import RESTORED, Details, Format, InboxEntry
 from client.redacted import Redacted
 from client.supply.recall_records import MESSAGE_ID_BYTES, RejectedMessage
 from gateway.core.chain import Chain
@@ -69,7 +69,6 @@ CONTENT_BYTES_MAX: Final = 1 << 30
 ENTRIES_MAX: Final = 1_000_000
 NAMED_MAX: Final = 20
 """How many entries a warning names."""
-RESTORED: Final = "gateway.restored"
 _LOSS_ADVICE: Final = """\
 The gateway's database was rebuilt or restored, or a patient was erased before they were indexed.
 All stored records are intact. Every chart and recall warns until you dismiss this entry.
