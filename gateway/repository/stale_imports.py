@@ -41,16 +41,18 @@ def judge(
     else has written. Blocking."""
     stored = resource_of(current)
     is_same_actor = current.entry.actor == context.requester.principal
-    if content and (may_compare or is_same_actor) and _repeats(entry, content, current):
-        return "repeat"
+    # A feed writes as the gateway's service, which may also run the import.
+    systems = [tag.get("system") for _, tag in objects_at(stored, ("meta.tag",))]
+    is_own = current.entry.version == 1 or (is_same_actor and SENDER_TAG not in systems)
     dated_ms, source_ms = _date_ms(entry), source_time_ms(stored)
+    if content and (may_compare or is_same_actor) and _repeats(entry, content, current):
+        # Until a version has a date, any older export could replace it.
+        adds_date = source_ms is None and dated_ms is not None and content != current.content
+        return "write" if is_own and adds_date else "repeat"
     # A time in the future comes from a wrong clock, and must not hold back later exports.
     now_ms = context.store.chain.clock.wall_ms()
     if dated_ms is not None and source_ms is not None and dated_ms < source_ms <= now_ms:
         return "stale"
-    # A feed writes as the gateway's service, which may also run the import.
-    systems = [tag.get("system") for _, tag in objects_at(stored, ("meta.tag",))]
-    is_own = current.entry.version == 1 or (is_same_actor and SENDER_TAG not in systems)
     if is_own:
         return "undated" if dated_ms is None else "write"
     updated_ms = last_updated_ms(entry.resource)

@@ -147,6 +147,18 @@ async def test_newer_export_changes_and_deletes_undated_resources(importer: Impo
 
 @pytest.mark.slow
 @pytest.mark.threads
+async def test_first_dated_repeat_dates_an_undated_resource(importer: Importer) -> None:
+    importer.write("a.ndjson", [AMES, warfarin("stopped")])
+    await importer.counts()
+    await export(importer, JUNE, warfarin("stopped"))
+    versions = importer.versions()
+    await export(importer, JUNE, warfarin("stopped"))
+    assert await export(importer, JANUARY, warfarin("active")) == {"existing": 1, "kept": 1}
+    assert (await statuses(importer), importer.versions()) == (["stopped"], versions)
+
+
+@pytest.mark.slow
+@pytest.mark.threads
 async def test_exports_time_does_not_undo_a_clinicians_change(importer: Importer) -> None:
     await export(importer, JANUARY, warfarin("active"))
     (stored,) = await importer.stored("MedicationRequest")
