@@ -2,14 +2,16 @@
 
 A supplier often reports a whole batch, and ships only a part. The other items go on hold. The rest
 of a loose quantity is written off, because a hold could not tell it from the goods that did arrive.
-Each event's ID derives from one in the file, so files that repeat an event count it once.
+A later file that ships such goods releases them, or takes them back. Each event's ID derives from
+one in the file, so files that repeat an event count it once.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from itertools import groupby
+from functools import partial
+from itertools import count, groupby
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -25,8 +27,15 @@ from client.fhir_json import Number, Value, canonical
 from ledger.supply.events.steps import RETURNED, SURPLUS, rule_of
 
 _CONTEXT: Final = "https://ref.gs1.org/standards/epcis/2.0.0/epcis-context.jsonld"
+_ANY_ITEM: Final = "https://id.gs1.org/00/000000000000000000"
+"""Makes an event valid of which only the ID matters."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _HOLD: Final[Mapping[str, Value]] = {"action": "OBSERVE", "bizStep": "holding"}
+_RELEASE: Final[Mapping[str, Value]] = {
+    "action": "OBSERVE",
+    "bizStep": "inspecting",
+    "disposition": "available",
+}
 _WRITE_OFF: Final[Mapping[str, Value]] = {
     "action": "DELETE",
     "bizStep": "decommissioning",
@@ -89,6 +98,7 @@ async def unshipped_events(ledger: Ledger, intake: Sequence[PlannedEvent]) -> li
     if not any(step.effect == "ship" for step in standing):
         return derived  # The goods are opening stock.
     left = await ledger.in_thread(lambda: _Leftovers(standing))
+    derived += await _releases(ledger, left)
     for source, items in left.items():
         derived += await _holds(ledger, source, items, left.end_ms)
     for lot, changes in left.changes.items():
@@ -117,6 +127,8 @@ class _Leftovers:
     def __init__(self, steps: Sequence[_Step]) -> None:
         self.end_ms = max(step.event.event_time_ms for step in steps)
         self.changes = defaultdict[_Lot, list[_Change]](list)
+        self.shippings: list[tuple[PlannedEvent, list[Identifier]]] = []
+        """Each shipping with its items, including those in containers."""
         self._sources: dict[Identifier, PlannedEvent] = {}
         """The first event that makes or fills each item."""
         self._placed: set[Identifier] = set()
@@ -133,6 +145,21 @@ class _Leftovers:
         for source, items in groupby(left, self._sources.__getitem__):
             yield source, list(items)
 
+    def shipped_sources(self) -> list[PlannedEvent]:
+        """Returns the events that make or fill the shipped items."""
+        shipped = (item for _, items in self.shippings for item in items)
+        sources = filter(None, map(self._sources.get, shipped))
+        return list({source.id: source for source in sources}.values())
+
+    def _with_contents(self, items: Iterable[Identifier]) -> list[Identifier]:
+        found = list(dict.fromkeys(items))
+        seen = set(found)
+        for item in found:
+            children = self._children.get(item, set()) - seen
+            seen |= children
+            found += children
+        return found
+
     def _apply(self, step: _Step) -> None:
         parent, items = step.event.parent, items_of(step.event)
         if step.effect == "commission":
@@ -140,7 +167,9 @@ class _Leftovers:
                 self._sources.setdefault(item, step.planned)
             self._change(step, sign=1)
         elif step.effect == "ship":
-            self._placed.update(filter(None, (parent, *items)))
+            shipped = list(filter(None, (parent, *items)))
+            self._placed.update(shipped)
+            self.shippings.append((step.planned, self._with_contents(shipped)))
             self._change(step, sign=-1)
         elif step.effect == "pack" and parent:
             self._sources.setdefault(parent, step.planned)
@@ -171,21 +200,27 @@ class _Leftovers:
 async def _holds(
     ledger: Ledger, source: PlannedEvent, items: list[Identifier], at_ms: int
 ) -> list[PlannedEvent]:
-    def hold(number: int, held: Sequence[Identifier]) -> PlannedEvent:
-        links = list[Value](map(as_digital_link, held))
-        return _derived(source, f"hold {number}", at_ms, {**_HOLD, "epcList": links})
-
-    def divided() -> list[PlannedEvent]:
-        holds = list[PlannedEvent]()
-        for _, part in parts_of(hold(0, items).parsed()):
-            holds.append(hold(len(holds), only_event(part).epcs))
-        return holds
-
-    holds = await ledger.in_thread(divided)
+    holds = await ledger.in_thread(lambda: _of_items(source, "hold", at_ms, _HOLD, items))
     earlier = await _captured(ledger, holds[0])
     if earlier is not None and earlier.event_time_ms != at_ms:
         return []  # Another file has held the rest, and may have shipped these items.
     return holds
+
+
+async def _releases(ledger: Ledger, left: _Leftovers) -> list[PlannedEvent]:
+    """Releases the shipped items that an earlier file has held. A release has the time of that
+    hold, so it does not end a report of damage since."""
+    held_ms: dict[Identifier, int] = {}
+    for source in await ledger.in_thread(left.shipped_sources):
+        for _, hold in await _captured_parts(ledger, source, "hold"):
+            held_ms |= dict.fromkeys(hold.epcs, hold.event_time_ms)
+    releases = []
+    for shipping, items in left.shippings:
+        if held := sorted(held_ms.keys() & items, key=as_digital_link):
+            at_ms = max(held_ms[item] for item in held)
+            divide = partial(_of_items, shipping, "release", at_ms, _RELEASE, held)
+            releases += await ledger.in_thread(divide)
+    return releases
 
 
 async def _write_offs(
@@ -220,17 +255,51 @@ async def _after_write_off(
 
 
 async def _withdrawals(ledger: Ledger, declaration: _Step) -> list[PlannedEvent]:
-    """Declares what was derived from a withdrawn event's quantities an error too."""
-    withdrawals = []
+    """Declares a withdrawn event's releases, and what its quantities gave, an error too."""
+    captured = await _captured_parts(ledger, declaration.planned, "release")
     for lot in declaration.amounts():
         derived = _namesake(declaration, lot)
         if stored := await _captured(ledger, derived):
-            declared = declaration.event.raw["errorDeclaration"]
-            assert isinstance(declared, dict), "a valid error declaration is an object"
-            error: Value = {"declarationTime": declared["declarationTime"]}
-            document = canonical({**stored.raw, "@context": [_CONTEXT], "errorDeclaration": error})
-            withdrawals.append(replace(derived, document=document, declares_error=True))
+            captured.append((derived, stored))
+    declared = declaration.event.raw["errorDeclaration"]
+    assert isinstance(declared, dict), "a valid error declaration is an object"
+    error: Value = {"declarationTime": declared["declarationTime"]}
+    withdrawals = []
+    for derived, stored in captured:
+        document = canonical({**stored.raw, "@context": [_CONTEXT], "errorDeclaration": error})
+        withdrawals.append(replace(derived, document=document, declares_error=True))
     return withdrawals
+
+
+def _of_items(
+    source: PlannedEvent,
+    label: str,
+    at_ms: int,
+    fields: Mapping[str, Value],
+    items: Sequence[Identifier],
+) -> list[PlannedEvent]:
+    """Returns as many numbered events as the `items` need."""
+
+    def numbered(number: int, listed: Sequence[Identifier]) -> PlannedEvent:
+        links = list[Value](map(as_digital_link, listed))
+        return _derived(source, f"{label} {number}", at_ms, {**fields, "epcList": links})
+
+    parts = parts_of(numbered(0, items).parsed())
+    return [numbered(number, only_event(part).epcs) for number, (_, part) in enumerate(parts)]
+
+
+async def _captured_parts(
+    ledger: Ledger, source: PlannedEvent, label: str
+) -> list[tuple[PlannedEvent, Event]]:
+    """Returns each event that the chain has from `_of_items`, after one with its ID."""
+    found = []
+    for number in count():
+        namesake = _derived(source, f"{label} {number}", 0, {**_HOLD, "epcList": [_ANY_ITEM]})
+        stored = await _captured(ledger, namesake)
+        if stored is None:
+            break
+        found.append((namesake, stored))
+    return found
 
 
 def _namesake(source: _Step, lot: _Lot) -> PlannedEvent:

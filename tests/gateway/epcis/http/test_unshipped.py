@@ -94,6 +94,38 @@ async def test_a_later_file_does_not_hold_the_packs_of_an_earlier_one(market: Ma
     assert await stock(market.b) == (1, 0, 1)
 
 
+@pytest.mark.parametrize(
+    "shipping", [("shipping #b >H",), ("packing case #b", "shipping case >H")], ids=len
+)
+async def test_a_later_file_releases_the_held_packs_that_it_ships(
+    market: Market, shipping: tuple[str, ...]
+) -> None:
+    first = file_of("commissioning #abc", "shipping #a >H")
+    second = file_of(*shipping, start_ms=AT_MS + 9)
+    for file in (first, first[:1] + second, first, first + second):
+        await take_in(market, file)
+    await market.b.captured(*file_of("receiving #ab", start_ms=AT_MS + 20))
+    assert await stock(market.b) == (2, 1, 0)
+
+
+async def test_a_later_file_does_not_release_a_damaged_pack(market: Market) -> None:
+    first = file_of("commissioning #ab", "shipping #a >H")
+    await take_in(market, first)
+    await market.b.captured(*file_of("inspecting #b damaged", start_ms=AT_MS + 5))
+    second = file_of("shipping #b >H", start_ms=AT_MS + 9)
+    await market.b.capture(first[0], *second, **INTAKE)
+    await market.b.captured(*file_of("receiving #ab", start_ms=AT_MS + 20))
+    assert await stock(market.b) == (1, 1, 0)
+
+
+async def test_a_withdrawn_shipping_holds_its_packs_again(market: Market) -> None:
+    first = file_of("commissioning #ab", "shipping #a >H")
+    (second,) = file_of("shipping #b >H", start_ms=AT_MS + 9)
+    for file in (first, [first[0], second], [second | WRONG]):
+        await take_in(market, file)
+    assert await stock(market.b) == (0, 1, 1)
+
+
 async def test_a_withdrawn_file_takes_its_write_off_along(market: Market) -> None:
     await take_in(market, file_of("commissioning 500", start_ms=AT_MS - 9))
     wrong = file_of(MADE, SHIPPED)
