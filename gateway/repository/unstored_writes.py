@@ -179,7 +179,7 @@ class UnstoredWrites:
             names=tuple(names),
             goods=tuple(goods),
         )
-        is_shared = all(map(self._is_unrestricted, parts))
+        is_shared = all(map(self._is_unrestricted, (self._whole, *parts)))
         return rejection._replace(
             content=content, hides_goods=has_encoded_patch, is_shared=is_shared
         )

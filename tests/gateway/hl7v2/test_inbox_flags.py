@@ -162,6 +162,20 @@ async def test_a_restricted_patient_gets_no_flag(ward: Ward) -> None:
     assert await flags(ward) == []
 
 
+@pytest.mark.parametrize("kind", ["transaction", "batch"])
+async def test_a_restricted_bundle_gets_no_flag(ward: Ward, anna: bytes, kind: str) -> None:
+    subject = {"reference": f"Patient/{anna.hex()}"}
+    dose = {"resourceType": "Immunization", "patient": subject, "lotNumber": "AB1234"}
+    bundle = {
+        "resourceType": "Bundle",
+        "meta": {"security": [{"code": "R"}]},
+        "type": kind,
+        "entry": [{"resource": dose, "request": {"method": "POST", "url": "Immunization"}}],
+    }
+    await ward.harness.a.post("", bundle, who="service")
+    assert (len(await entries(ward)), await flags(ward)) == (1, [])
+
+
 @pytest.mark.parametrize(("labels", "expected"), [([], [1]), ([{"code": "R"}], [])])
 async def test_a_rejected_fhir_write_follows_the_same_rule(
     ward: Ward, anna: bytes, labels: list[Any], expected: list[int]
