@@ -6,7 +6,6 @@ Only recalls search these hints. A match is never certain, and a hint rules no o
 import re
 import unicodedata
 from collections.abc import Iterator
-from itertools import chain
 from typing import Final
 
 from client.bundle import objects_at
@@ -14,6 +13,8 @@ from gateway.fhir.goods import (
     RELATED_CODINGS,
     RELATED_IDENTIFIERS,
     Goods,
+    goods_named,
+    goods_used,
     inner_resources,
     is_decisive,
     own_goods,
@@ -44,6 +45,8 @@ def hints_in(resource: Resource) -> Iterator[Goods]:
             concepts.append(_OWN_CONCEPT[resource_type])
         yield from _coded(resource, concepts)
         yield from _words(resource, concepts)
+    for used in goods_used(resource):
+        yield from _coded_in_extension(used)
     for inner in inner_resources(resource):
         yield from hints_in(inner)
 
@@ -54,12 +57,28 @@ def _coded(resource: Resource, concepts: list[str]) -> Iterator[Goods]:
     if resource.get("resourceType") in DRUG_TYPES:
         paths.append("identifier")
     for code in _codes(resource, *paths):
-        stated = own_goods(resource)
-        first = next(stated, ("", "", ""))
-        for _, lot, serial in chain([first], stated):
-            yield code, lot if is_decisive(lot) else "", serial
+        for _, lot, serial in _or_unknown(own_goods(resource)):
+            yield code, _decisive(lot), serial
     for code in _codes(resource, *RELATED_CODINGS, *RELATED_IDENTIFIERS):
         yield code, "", ""
+
+
+def _coded_in_extension(used: Resource) -> Iterator[Goods]:
+    """Yields the product codes in an extension that names goods, with its lots."""
+    parts = [part for _, part in objects_at(used, ("extension",)) if part.get("url") == "code"]
+    for text in (text for part in parts for text in texts_at(part, "valueString")):
+        for _, lot, serial in _or_unknown(goods_named(used)):
+            yield BY_CODE + _plain_code(text[:_CODE_CHARS_MAX]), _decisive(lot), serial
+
+
+def _or_unknown(stated: Iterator[Goods]) -> Iterator[Goods]:
+    """Yields the `stated` goods, or else goods of which nothing is known."""
+    yield next(stated, ("", "", ""))
+    yield from stated
+
+
+def _decisive(lot: str) -> str:
+    return lot if is_decisive(lot) else ""
 
 
 def _codes(resource: Resource, *paths: str) -> Iterator[str]:

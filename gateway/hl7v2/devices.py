@@ -15,6 +15,8 @@ from gateway.hl7v2.message import Message, Rejected, Segment
 BARCODE_FIELDS: Final = {"OBX": 18, "PRT": 10, "RXA": 25, "RXG": 25}
 LOT_FIELDS: Final = {"RXA": 15, "RXD": 18, "RXG": 19}
 DRUG_FIELDS: Final = {"RXA": 5, "RXC": 2, "RXD": 2, "RXG": 4}
+_PRODUCT_SYSTEMS: Final = {"GTIN": "identifier", "NDC": "code", "PZN": "code"}
+"""The systems whose codes name one maker's product, and the part of `GOODS_USED` for each."""
 _DETAILS: Final = {
     "PRT": {"identifier": 16, "lot": 19, "serial": 20},
     # Messages about blood products (BPX, BTX) are not stored, but recalls must know their lots.
@@ -40,33 +42,39 @@ def _codes(segment: Segment, position: int) -> list[tuple[str, str]]:
     ]
 
 
-def _drug_gtins(segment: Segment) -> list[str]:
+def _product_parts(segment: Segment) -> Iterator[Element]:
+    """Yields a part of a `GOODS_USED` extension for each code that names the drug's product."""
     codes = _codes(segment, DRUG_FIELDS[segment.name]) if segment.name in DRUG_FIELDS else []
-    return [code for code, system in codes if system.upper() == "GTIN" and not is_scanned(code)]
+    for code, system in codes:
+        name = _PRODUCT_SYSTEMS.get(system.upper())
+        if name and code.strip() and not is_scanned(code):
+            yield {"url": name, "valueString": code}
 
 
 def with_drug(used: Element, segment: Segment) -> list[Element]:
-    """Returns the `GOODS_USED` extension `used`, and a copy with each GTIN of the segment's drug.
+    """Returns the `GOODS_USED` extension `used`, and a copy with each code of the drug's product.
     The original stays, because the lot may be that of an ingredient."""
-    parts = ({"url": "identifier", "valueString": gtin} for gtin in _drug_gtins(segment))
+    parts = _product_parts(segment)
     return [used, *(used | {"extension": [part, *used["extension"]]} for part in parts)]
 
 
 def coded_goods(segment: Segment) -> Iterator[Element]:
-    """Yields a `GOODS_USED` extension for a drug whose code is a barcode or GTIN, and for each
+    """Yields a `GOODS_USED` extension for a drug with a barcode or a product's code, and for each
     value of a result that is a lot or barcode. It is for segments that become no resource."""
-    name, texts = "identifier", []
+    name, texts, products = "identifier", [], []
     if position := DRUG_FIELDS.get(segment.name):
         texts = [code for code, _ in _codes(segment, position) if is_scanned(code)]
-        # By itself, a GTIN stands for all lots, which is wrong if the segment says which one.
+        # By itself, a product stands for all lots, which is wrong if the segment names one.
         if not has_unread_goods(segment):
-            texts += _drug_gtins(segment)
+            products = list(_product_parts(segment))
     elif segment.name == "OBX" and (name := goods_part(segment)):
         is_withdrawn = segment.value(11) in ("D", "W")
         if not is_withdrawn:
             texts = [field.component() or words(field) for field in segment.repetitions(5)]
     for text in filter(str.strip, texts):
         yield {"url": GOODS_USED, "extension": [{"url": name, "valueString": text}]}
+    for product in products:
+        yield {"url": GOODS_USED, "extension": [product]}
 
 
 def names_goods(message: Message) -> bool:

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from client.fhir_json import Number
 from gateway.fhir.goods import goods_in
+from gateway.fhir.goods_hints import hints_in
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
 from gateway.hl7v2.datatypes import Element, coded, identity
@@ -254,7 +255,7 @@ def add_other_goods(builder: Builder, message: Message, *, has_results: bool) ->
                 "effectiveDateTime": time,
                 "valueString": text,
             }
-            if any(goods_in(elements)):
+            if any(goods_in(elements)) or any(hints_in(elements)):
                 builder.add(Message([segment]), "Observation", key, elements, **options)
             elif position := BARCODE_FIELDS.get(segment.name):
                 warning = (

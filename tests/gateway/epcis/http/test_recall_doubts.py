@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from gateway.hl7v2.message import parse
 from ledger.schema.goods import ProductRegister
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document
@@ -20,6 +21,7 @@ from tests.gateway.epcis.http.recorded_goods import (
     write,
 )
 from tests.gateway.epcis.http.stories import event, play
+from tests.gateway.hl7v2.feeds import ADT, message, pid
 
 NDC = {"coding": [{"system": "http://hl7.org/fhir/sid/ndc", "code": "52114010125"}]}
 LOT = names.lot(PRODUCT, "NOTE2002")
@@ -49,6 +51,24 @@ async def test_lists_a_products_code_and_a_lot_in_a_note(market: Market) -> None
     assert [row["lot"] for row in found["Noted"]] == ["NOTE2002"]
     searched = await market.harness.b.get("/MedicationAdministration?lot=NOTE2002", who="service")
     assert searched.document["total"] == 0, "a word is not a stated lot"
+
+
+async def test_lists_a_products_code_in_a_message(market: Market) -> None:
+    await register_with_code(market)
+    coded = "52114010125^Vaccine^NDC"
+    segments = {
+        "Given": ("RAS^O17", f"RXA|0|1|20230201||{coded}"),
+        "Dispensed": ("RDS^O13", f"RXD|1|7^Vaccine^L^{coded}"),
+        "Placeholder": ("RDS^O13", f"RXD|1|{coded}{'|' * 16}N/A"),
+        "Cleared": ("RDS^O13", f"RXD|1|{coded}{'|' * 16}NOTE2003"),
+        "Refused": ("RAS^O17", f"RXA|0|1|20230201||{coded}{'|' * 15}RE"),
+        "Local": ("RAS^O17", "RXA|0|1|20230201||52114010125^Vaccine^L"),
+    }
+    for family, (kind, segment) in segments.items():
+        data = message(kind, 1, pid(family, f"{family}^Al"), "ORC|RE|1", segment)
+        await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+    found, _ = await listed(market, await market.recall(LOT))
+    assert found.keys() == {"Given", "Dispensed", "Placeholder"}
 
 
 @pytest.mark.parametrize("rejected", [dose(NDC), dose({"text": "Vaccine"}, "Lot NOTE2002")])
