@@ -125,6 +125,7 @@ PROPOSAL: Final = Endpoint("/v1/proposals/{id}", consortium.CountedProposal)
 # The supply chain
 VERDICT: Final = Endpoint("/v1/supply/verdict", supply.Verdict)
 ITEM: Final = Endpoint("/v1/items/{epc}", supply.ItemDetails)
+GOODS_HOLDS: Final = Endpoint("/v1/supply/holds", supply.GoodsHolds)
 CONTAINERS: Final = Endpoint("/v1/supply/containers", supply.ItemContainers)
 TRACE: Final = Endpoint("/v1/items/{epc}/trace", traces.ItemTrace)
 EXPORTS: Final = Listing("/v1/items/{epc}/exports", supply.Export)

@@ -251,7 +251,7 @@ def _decisions(
             kind=kind,
             subject=subject,
             reason=reason,
-            acts_for=_acting_for(state, sender.member, at_ms),
+            acts_for=members_acted_for(state, sender.member, at_ms),
             is_from_regulator=sender.role == "regulator",
         )
 
@@ -282,7 +282,7 @@ def _decisions(
             )
 
 
-def _acting_for(state: DecodedState, member: str, at_ms: int) -> tuple[str, ...]:
+def members_acted_for(state: DecodedState, member: str, at_ms: int) -> tuple[str, ...]:
     """Returns a member and all former members that it had succeeded by a time."""
     departures = [entry for entry in queries.former_members(state) if entry.left_ms < at_ms]
     members = [member]

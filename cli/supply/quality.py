@@ -1,5 +1,6 @@
 """The `medlock supply` commands for recalls, quarantines, excursions and suspect packs."""
 
+from functools import partial
 from typing import Any, Final, get_args
 from urllib.parse import quote
 
@@ -33,6 +34,7 @@ from cli.supply.formatting import (
 from cli.supply.patients import GAPS, format_gaps
 from client import endpoints
 from client.errors import ApiError
+from client.models.supply import GoodsHolds, HoldKind
 from client.supply.recalls import complete_recall, scope_of
 from client.supply.scanned import Scanned
 from ledger.ids import organization_owner
@@ -333,6 +335,19 @@ def _progress_row(progress: dict[str, Any]) -> tuple[object, ...]:
     )
 
 
+_HOLDS: Final[dict[HoldKind | None, str]] = {
+    "quarantine": "a quarantine",
+    "disputed": "a dispute over who has the goods",
+    "stop": "a stop of the whole lot",
+    "reported": "a reported problem, such as damage",
+    "bad_input": "a problem with what the goods were made from",
+    "recall": "a recall",
+    "suspect": "a report that the goods may be falsified",
+    "excursion": "a temperature excursion",
+    "unbacked": "a receipt of more than was shipped",
+}
+
+
 @click.group()
 def quarantine() -> None:
     """Manage quarantines, which block the use of goods."""
@@ -367,18 +382,45 @@ async def place(
 @click.option(
     "--of",
     "organization",
-    help="For regulators: the organization that placed the quarantine (default: your own).",
+    help="For regulators: the organization whose hold to lift (default: your own).",
 )
 @administrator_command
 async def lift(session: Session, subject: Scanned, organization: str | None) -> None:
-    """Lift a quarantine that you placed. A regulator can lift any quarantine."""
+    """Lift one hold, and list those that remain.
+
+    A lift ends the first of these: your quarantine, a dispute (for regulators), a stop of the lot,
+    or your reports of a problem, such as damage. A regulator can lift any member's holds.
+    """
     placed_by = organization or session.wallet.organization or ""
     await session.api.organization_id(placed_by, former_too=True)
-    action = QuarantineLift(await ledger_name(session, subject), placed_by)
-    made = await session.submit(action, subject=subject.name, organization=placed_by)
-    await print_goods(
-        session, made, f"lifted the quarantine of {subject.name} at height {made['height']}"
+    name = await ledger_name(session, subject)
+    read_holds = partial(
+        session.api.get, endpoints.GOODS_HOLDS, subject=name, organization=placed_by
     )
+    before = await read_holds()
+    action = QuarantineLift(name, placed_by)
+    made = await session.submit(action, subject=subject.name, organization=placed_by)
+    # A view that is behind may not know the hold yet.
+    lifted = before.liftable[0] if before.liftable and before.current else None
+    text = f"lifted {_HOLDS.get(lifted, 'a hold')} on {subject.name} at height {made['height']}\n"
+    try:
+        remaining = await read_holds()
+    except ApiError as error:  # The command must not fail, because a second lift is not harmless.
+        result = made | {"lifted": lifted, "remaining": None}
+        text += f"other holds may remain, but the node did not list them: {error.code}"
+    else:
+        result = made | {"lifted": lifted, "remaining": to_document(remaining)}
+        result["current"] = remaining.current
+        text += _remaining_text(remaining)
+    await print_goods(session, result, text)
+
+
+def _remaining_text(holds: GoodsHolds) -> str:
+    lines = [f"still held by {_HOLDS[kind]}, which another lift ends" for kind in holds.liftable]
+    for hold in holds.others:
+        author = f" ({hold.organization})" if hold.organization else ""
+        lines.append(f"still held by {_HOLDS[hold.kind]}{author}, which this lift cannot end")
+    return "\n".join(lines) or "no hold remains"
 
 
 @click.group()

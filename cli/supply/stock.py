@@ -29,10 +29,9 @@ from cli.supply.capture import capture_file, default_options
 from cli.supply.formatting import NOT_CURRENT, as_class, as_totals, print_goods, print_named
 from client import endpoints
 from client.models.stock import GroupStock, Notice, StockRow
-from client.models.supply import LotHolders
+from client.models.supply import Holder, LotHolders
 from ledger.schema.stock import NOTICE_DAYS_MAX, NOTICE_TEXT_MAX, NoticeKind, NoticePost
 from ledger.supply.amounts import amount_of, millionths
-from ledger.supply.naming import is_lot
 from node.operator.errors import InvalidArgument
 from supply_view.facts import ONE
 
@@ -146,7 +145,8 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
 
     Count all that you have of the lot, including packed and blocked goods. If you count less than
     the ledger shows, the difference is written off. If you count more, the surplus first undoes
-    earlier counts' losses. The rest is unverified: you can use it, but not ship it.
+    earlier counts' losses. The rest is unverified: you can use it, but not ship it. A count never
+    receives a delivery, so record any receipt first.
     """
     (counted, unit), options = quantity, await default_options(session)
     before = await session.api.lot(lot)
@@ -171,26 +171,48 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
         "disposition": "completeness_verified",
         "quantityList": [goods],
     }
+    member = session.wallet.organization
+    on_the_way = _on_the_way(before, member) / ONE
     done = await capture_file(session, msgspec.json.encode(event), replace(options, final=True))
-    if options.binding and not is_lot(before.id):  # These totals include the product's lots.
-        counted = _in_hand(await session.api.lot(lot), session.wallet.organization)
-    difference = (counted - _in_hand(before, session.wallet.organization)) / ONE
-    text = "the count agrees with the ledger"
-    if difference:
-        change = "wrote off {}" if difference < 0 else "added {} to the stock"
-        if not options.binding:
-            change = "only recorded a difference of {} (gateway.epcis_policy)"
-        text = f"{change.format(_number(abs(difference)))} at height {done['height']}"
-    result = {"lot": lot, "difference": difference, **done}
-    print_named(result, f"{lot}: {text}", dict(before.product_names))
+    result = {"lot": lot, "on_the_way": on_the_way, **done}
+    if options.binding:
+        after = await session.api.lot(lot)
+        in_hand = _in_hand(after, member) / ONE
+        difference = (_in_hand(after, member) - _in_hand(before, member)) / ONE
+        result |= {"in_hand": in_hand, "current": after.current}
+        text = f"{_change_text(difference)} at height {done['height']}"
+        text += f"; the stock is {_number(in_hand)}"
+    else:
+        difference = (counted - _in_hand(before, member)) / ONE
+        text = f"only recorded a difference of {_number(abs(difference))} (gateway.epcis_policy)"
+        text += f" at height {done['height']}"
+    if on_the_way:
+        text += (
+            f"\n{_number(on_the_way)} are on the way to you. If you have counted these, record "
+            "their receipt first, and then count again."
+        )
+    print_named(result | {"difference": difference}, f"{lot}: {text}", dict(before.product_names))
+
+
+def _change_text(difference: float) -> str:
+    if difference < 0:
+        return f"wrote off {_number(-difference)}"
+    return f"added {_number(difference)}" if difference else "changed nothing"
 
 
 def _in_hand(found: LotHolders, member: str | None) -> int:
-    """Returns the member's stock of a lot, in millionths of the lot's unit."""
     in_hand = [holder for holder in found.holders if holder.outcome == "in hand"]
-    own = [holder for holder in in_hand if holder.organization == member]
-    packs = 0 if found.lot and found.lot.unit else sum(holder.pieces for holder in own)
-    return packs * ONE + sum(millionths(holder.amount) for holder in own if holder.amount)
+    return _total(found, [holder for holder in in_hand if holder.organization == member])
+
+
+def _on_the_way(found: LotHolders, member: str | None) -> int:
+    return _total(found, [holder for holder in found.holders if holder.receiver == member])
+
+
+def _total(found: LotHolders, holders: Sequence[Holder]) -> int:
+    """Adds up some of a lot's holders, in millionths of the lot's unit."""
+    packs = 0 if found.lot and found.lot.unit else sum(holder.pieces for holder in holders)
+    return packs * ONE + sum(millionths(holder.amount) for holder in holders if holder.amount)
 
 
 @click.group()

@@ -15,7 +15,8 @@ LOW_DAYS: Final = 7
 class StockLot(Record, frozen=True):
     """A lot in an organization's stock. `holds` are the quality holds on the whole lot.
     `will_expire` is how much of the `usable` quantity is expected to expire unused. It is
-    `liftable` if the organization can end a hold on it with `quarantine.lift`.
+    `liftable` if the organization can end a hold on it with `quarantine.lift`. `on_the_way` has
+    been shipped to the organization, and not yet received.
 
     A lot with nothing `in_hand` is listed for 28 days after a count has missed some of it.
     """
@@ -27,6 +28,7 @@ class StockLot(Record, frozen=True):
     usable: float
     will_expire: float
     liftable: bool = False
+    on_the_way: float = 0
 
 
 class StockRow(Record, frozen=True):

@@ -1,6 +1,6 @@
 """Responses about the supply chain: scans, items, lots, products and shipments."""
 
-from typing import Literal
+from typing import Literal, TypeAlias
 
 from chain.codec import Record
 from chain.types import Hash, Height, MemberId, Milliseconds, PrincipalId, Unsigned
@@ -145,6 +145,38 @@ class ItemContainers(Record, frozen=True):
     """The container of each requested item, in order. It is null for a loose or unknown item."""
 
     containers: tuple[Item | None, ...]
+
+
+HoldKind: TypeAlias = Literal[
+    "quarantine",
+    "disputed",
+    "stop",
+    "reported",
+    "bad_input",
+    "recall",
+    "suspect",
+    "excursion",
+    "unbacked",
+]
+
+
+class OtherHold(Record, frozen=True):
+    """A hold that the lift cannot end. `organization` has placed it, if that is known."""
+
+    kind: HoldKind
+    organization: MemberId | None
+
+
+class GoodsHolds(Record, frozen=True):
+    """The holds on an item, or on an organization's stock of a lot or product.
+
+    Each `quarantine.lift` ends the first of `liftable`, and none ends the `others`.
+    `current` is false if the node has yet to work through recent events.
+    """
+
+    liftable: tuple[HoldKind, ...]
+    others: tuple[OtherHold, ...]
+    current: bool
 
 
 class Finding(Record, frozen=True):

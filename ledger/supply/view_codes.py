@@ -47,8 +47,9 @@ VIEW_CODES: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Offer goods that medlock supply stock lists as usable.",
         ),
         "quarantine.unknown": Explanation(
-            "The organization has not quarantined this item, lot or product.",
-            "Check the identifier, and which organization placed the quarantine.",
+            "The organization has no hold on this item, lot or product that it may lift.",
+            "Check the identifier. Another member's quarantine or report of a problem is that "
+            "member's to lift, or a regulator's.",
         ),
         "supply.already_commissioned": Explanation(
             "The item is already commissioned, and a serial number can be used only once.",

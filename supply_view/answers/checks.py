@@ -111,12 +111,12 @@ def _try_decision(snapshot: Snapshot, fold: Fold[Fact], decision: Decision) -> I
     code = fold.apply(decision, AFTER_ALL).rows.get(Refused(decision.number))
     if code is None or decision.kind == "suspect":  # Anyone can report any item, if not hold it.
         return
-    if decision.kind == "lift" and _ends_own_report(snapshot, decision):
+    if decision.kind == "lift" and ends_own_report(snapshot, decision):
         return
     yield Refusal(decision.event, code, _SUBJECT_FIELDS.get(decision.kind, "subject"))
 
 
-def _ends_own_report(snapshot: Snapshot, lift: Decision) -> bool:
+def ends_own_report(snapshot: Snapshot, lift: Decision) -> bool:
     """Returns whether the member's scanner refuses an item on its own word, without a hold."""
     if is_class(lift.subject):
         return False

@@ -21,7 +21,7 @@ from supply_view.rules.cold_chain import HostOf
 from supply_view.rules.goods import HERE, ITEMS, Children, Contents, Stock
 from supply_view.rules.judge import named_by
 from supply_view.rules.lots import manufacturer_of
-from supply_view.rules.rows import MadeBy, Objection, Unapplied, Unjudged
+from supply_view.rules.rows import Lifted, MadeBy, Objection, Unapplied, Unjudged
 from supply_view.snapshot import Snapshot
 
 WALK_MAX: Final = 100_000
@@ -104,8 +104,15 @@ def _releases(snapshot: Snapshot, member: str, name: str, own: list[Event]) -> I
         if event.releases:
             yield event.at_ms
     for decision in decisions_on(snapshot, name):
-        if decision.kind == "lift" and (member in decision.acts_for or decision.is_from_regulator):
+        if decision.kind != "lift" or _has_ended_another_hold(snapshot, decision):
+            continue
+        if member in decision.acts_for or decision.is_from_regulator:
             yield decision.committed_ms
+
+
+def _has_ended_another_hold(snapshot: Snapshot, lift: Decision) -> bool:
+    """One lift ends one hold, so it ends a report only if nothing came first (convention 18)."""
+    return any(kind != "reported" for _, kind in snapshot.rows(Lifted, lift.number))
 
 
 def decisions_on(snapshot: Snapshot, item: str) -> list[Decision]:

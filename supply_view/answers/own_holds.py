@@ -24,18 +24,22 @@ def may_hold(snapshot: Snapshot, member: str, name: str) -> bool:
     return all((hold.kind, hold.member) != ("quarantine", member) for hold in location.item.holds)
 
 
+def proposed_lift(snapshot: Snapshot, member: str, subject: str, now_ms: int) -> Decision:
+    """Returns the lift of its own holds that `member` could commit next."""
+    return Decision(
+        member=member,
+        committed_ms=now_ms,
+        number=snapshot.next_number,
+        kind="lift",
+        subject=subject,
+        acts_for=(member,),
+        organization=member,
+    )
+
+
 def liftable(snapshot: Snapshot, member: str, subjects: Iterable[str], now_ms: int) -> list[str]:
     """Returns those `subjects` for which a `quarantine.lift` by `member` would end a hold."""
-    found = []
-    for subject in dict.fromkeys(subjects):
-        lift = Decision(
-            member=member,
-            committed_ms=now_ms,
-            kind="lift",
-            subject=subject,
-            acts_for=(member,),
-            organization=member,
-        )
-        if refusal_of(snapshot, [lift]) is None:
-            found.append(subject)
-    return found
+    lifts = (
+        proposed_lift(snapshot, member, subject, now_ms) for subject in dict.fromkeys(subjects)
+    )
+    return [lift.subject for lift in lifts if refusal_of(snapshot, [lift]) is None]

@@ -9,12 +9,14 @@ from typing import Any, Final, NamedTuple
 
 from ledger.schema.supply_fields import Hold
 from supply_view.answers.orders import Order, Orders, in_force
+from supply_view.answers.own_holds import proposed_lift
 from supply_view.engine.keys import Cell
 from supply_view.facts import ONE
 from supply_view.indexes import RecallingPack
 from supply_view.names import product_of
 from supply_view.order import time_at
-from supply_view.rules.goods import PACKS, USABLE, Grade, Pile, State, Stock, Stop
+from supply_view.rules import lifts
+from supply_view.rules.goods import PACKS, USABLE, Grade, State, Stock, Stop
 from supply_view.rules.lots import AmendmentsOf, LotOf, OwnDate, lot_expiry, unit_of
 from supply_view.rules.tree import grade_under
 from supply_view.snapshot import Snapshot
@@ -121,6 +123,11 @@ class Shelves:
                 totals[product_of(lot), unit] += amount
         return +totals
 
+    def lot_on_the_way(self, lot: LotStock) -> int:
+        """Returns how much of a lot is on its way to the member, in the unit of `lot`."""
+        grades = self.grades("way", product_of(lot.lot)).get(lot.lot, {})
+        return max(0, lot.terms.by_unit(grades).get(lot.unit, 0))
+
     def terms(self, lot: str) -> LotTerms:
         if lot not in self._terms:
             self._terms[lot] = self._read_terms(lot)
@@ -128,13 +135,8 @@ class Shelves:
 
     def can_lift(self, lot: str) -> bool:
         """Returns whether the member's `quarantine.lift` of a lot would end a hold."""
-        terms = self.terms(lot)
-        for order in terms.orders:
-            if (order.kind, order.subject, order.member) == ("quarantined", lot, self.member):
-                return True
-        if terms.stopped_ms is not None:
-            return True
-        return "held" in self.snapshot.sums(Pile(self._tree.shelf, lot))
+        lift = proposed_lift(self.snapshot, self.member, lot, self.now_ms)
+        return bool(lifts.on_class(lift, self._tree))
 
     def _read_terms(self, lot: str) -> LotTerms:
         orders = tuple(in_force(self._orders.on_lot(lot, self.member)))

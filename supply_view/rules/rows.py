@@ -30,6 +30,12 @@ class Refused(Row[str], frozen=True, tag="refused"):
     number: int
 
 
+class Lifted(Row[str], frozen=True, tag="lifted"):
+    """The kind of hold that a lift has ended."""
+
+    number: int
+
+
 class Unjudged(Row[bool], frozen=True, tag="unjudged"):
     """A rule has raised an exception on this fact."""
 

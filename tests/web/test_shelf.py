@@ -242,6 +242,93 @@ def test_damaged_goods_without_serial_numbers_are_held_and_not_received_again(
     expect(figure(page, "Usable")).to_have_text("10 pieces")
 
 
+def mark_as_damaged(page: Page, code: str, pieces: int) -> None:
+    page.get_by_label("as damaged").check()
+    scan_in(page, code)
+    page.get_by_label("Of these, damaged").fill(str(pieces))
+
+
+def expect_stock(page: Page, *figures: str) -> None:
+    for title, value in zip(("Usable", "On hold", "On the way"), figures, strict=True):
+        expect(figure(page, title)).to_have_text(value)
+
+
+def test_a_damaged_pack_stays_held_when_its_shipping_is_reported_afterward(
+    devices: Devices, consortium: Consortium, medicine: Medicine
+) -> None:
+    packs = [names.pack(medicine.gtin, "0")]
+    made = events.commissioning(MAKER, packs, medicine.lot_number, EXPIRY, next(medicine.times))
+    capture(consortium, MAKER, made)
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    page.get_by_label("as damaged").check()
+    scan_in(page, medicine.pack_code(0))
+    click(page, "Record the receipt")
+    shows(page, "ask the sender to report the shipping")
+    capture(consortium, MAKER, events.shipping(MAKER, packs, HOSPITAL, next(medicine.times)))
+    page.goto(devices.url(None, f"goods/scan?code={medicine.pack_code(0)}"))
+    expect(page.locator(".answer")).to_have_text(NO)
+    click(page, "Lift the hold")
+    shows(page, "This ends one hold: a reported problem")
+
+
+def test_damage_that_is_found_later_receives_nothing_of_a_short_delivery(
+    devices: Devices, consortium: Consortium, medicine: Medicine
+) -> None:
+    capture(consortium, MAKER, medicine.making(150), medicine.shipping(150))
+    capture(consortium, HOSPITAL, medicine.receiving(100))
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    mark_as_damaged(page, medicine.lot_code, 5)
+    click(page, "Record the receipt")
+    shows(page, "These goods are damaged, and are on hold")
+    page.goto(devices.url(None, medicine.stock_page))
+    expect_stock(page, "95 pieces", "5 pieces", "50 pieces")
+    click(page, "Count")
+    shows(page, "On the way to you: 50 pieces. If you have counted these, record their receipt")
+    check(page)
+
+
+def test_damaged_goods_are_among_those_checked_off_and_outlast_a_quarantine(
+    devices: Devices, consortium: Consortium, medicine: Medicine
+) -> None:
+    capture(consortium, MAKER, medicine.making(100), medicine.shipping(100))
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    mark_as_damaged(page, medicine.lot_code, 10)
+    click(page, "Record the receipt")
+    expect(page.get_by_role("alert")).to_contain_text("Check off all that arrived first")
+    page.locator("article", has_text=medicine.lot_number).get_by_role("button").click()
+    expect(page.locator(".ticks .badge")).to_have_text(["Arrived", "Damaged"])
+    click(page, "Record the receipt")
+    shows(page, "The receipt is recorded.")
+    page.goto(devices.url(None, medicine.stock_page))
+    expect_stock(page, "90 pieces", "10 pieces", "–")
+
+    click(page, "Put on hold")
+    page.get_by_label("quality concerns").check()
+    click(page, "Place the hold")
+    shows(page, "The goods are on hold.")
+    click(page, "Lift the hold")
+    shows(page, "This ends one hold: a quarantine.", "These holds stay: a reported problem")
+    click(page, "Yes, lift the hold")
+    shows(page, "One hold is lifted, but these remain: a reported problem")
+    expect_stock(page, "90 pieces", "10 pieces", "–")
+
+
+def test_a_lift_that_a_colleague_has_made_does_not_end_the_next_hold(
+    devices: Devices, consortium: Consortium, medicine: Medicine
+) -> None:
+    medicine.deliver(10)
+    damage = medicine.receiving(2) | {"bizStep": "inspecting", "disposition": "damaged"}
+    capture(consortium, HOSPITAL, damage)
+    consortium.do(HOSPITAL, "supply", "quarantine", "place", medicine.lot, "--reason", "quality")
+    page = devices.open(PHARMACIST, medicine.stock_page)
+    click(page, "Lift the hold")
+    shows(page, "This ends one hold: a quarantine.")
+    consortium.do(ADMINISTRATOR, "supply", "quarantine", "lift", medicine.lot)
+    click(page, "Yes, lift the hold")
+    shows(page, "Nothing was lifted", "This ends one hold: a reported problem")
+    check(page)
+
+
 def test_a_pharmacist_places_and_lifts_holds_on_a_pack_and_a_lot(
     devices: Devices, medicine: Medicine
 ) -> None:

@@ -12,8 +12,18 @@ from msgspec.structs import replace
 
 from client import endpoints
 from client.models.paging import Page
-from client.models.supply import Export, ItemContainers, ItemDetails, LotHolders, Shipment
+from client.models.supply import (
+    Export,
+    GoodsHolds,
+    ItemContainers,
+    ItemDetails,
+    LotHolders,
+    OtherHold,
+    Shipment,
+)
 from client.models.traces import ItemTrace
+from ledger import queries
+from ledger.state import decoded
 from ledger.supply import lookups
 from ledger.supply.naming import gtin_of, is_lot, is_product
 from node.api.auth.access import COMMON_DATA
@@ -40,9 +50,12 @@ from supply_view.answers.causes import holds_in
 from supply_view.answers.deliveries import OpenDelivery, open_deliveries
 from supply_view.answers.doubts import TooLongError, Walk, unapplied_facts
 from supply_view.answers.goods import container_of, exports_of
+from supply_view.answers.holds import holds_before
 from supply_view.answers.item_states import temperature_range
 from supply_view.answers.labels import importers_of
+from supply_view.answers.own_holds import proposed_lift
 from supply_view.answers.traces import trace
+from supply_view.conversion import members_acted_for
 from supply_view.snapshot import Snapshot
 
 ROUTES: Final = Router()
@@ -54,6 +67,7 @@ _ITEMS: Final = named(
     f"single items, separated by spaces, each {FORMS}",
 )
 _ITEM_OR_LOT: Final = named("epc", parse_name, f"an item or a lot: {FORMS}", "path")
+_SUBJECT: Final = named("subject", parse_name, f"an item, a lot or a product: {FORMS}")
 _SENDER: Final = named("from", MEMBER, "list only the shipments from this organization")
 _RECEIVER: Final = named("to", MEMBER, "list only the shipments to this organization")
 _AFTER_STOCK: Final = named("after", matching("[0-9a-f]{16} [!-~]{1,160} [a-z+]* [A-Z0-9]*"), NEXT)
@@ -106,6 +120,31 @@ async def get_containers(call: Call) -> ItemContainers:
     def read(snapshot: Snapshot, _: StateSnapshot) -> ItemContainers:
         _check_current(snapshot, call.authenticated.member, names)
         return ItemContainers(tuple(container_of(snapshot, name) for name in names))
+
+    return await call.backend.read_goods(read)
+
+
+@ROUTES.get(endpoints.GOODS_HOLDS, COMMON_DATA, _SUBJECT, ORGANIZATION, problems=(503,))
+async def get_holds(call: Call) -> GoodsHolds:
+    """Returns the holds on some goods, in the order in which lifts for an organization end them."""
+    subject, member = call.arguments["subject"], call.authenticated.member
+    organization = await requested_organization(call)
+
+    def read(snapshot: Snapshot, state: StateSnapshot) -> GoodsHolds:
+        now_ms = call.next_block_ms(state)
+        caller = queries.organization(state, member)
+        lift = replace(
+            proposed_lift(snapshot, member, subject, now_ms),
+            organization=organization,
+            acts_for=members_acted_for(decoded(state), member, now_ms),
+            is_from_regulator=caller is not None and caller.role == "regulator",
+        )
+        holds = holds_before(snapshot, lift)
+        return GoodsHolds(
+            liftable=tuple(holds.liftable),
+            others=tuple(OtherHold(hold.kind, hold.member or None) for hold in holds.others),
+            current=_is_current(snapshot, member, [subject]),
+        )
 
     return await call.backend.read_goods(read)
 

@@ -124,6 +124,7 @@ def _listed(shelves: Shelves, lot: LotStock, forecast: _Forecast) -> StockLot:
         usable=lot.usable / ONE,
         will_expire=_exact(forecast.unused.get(lot.lot, 0.0)),
         liftable=lot.usable < lot.in_hand and shelves.can_lift(lot.lot),
+        on_the_way=shelves.lot_on_the_way(lot) / ONE,
     )
 
 

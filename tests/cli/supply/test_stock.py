@@ -43,7 +43,9 @@ def test_a_hospital_counts_its_stock_and_offers_it(
 
         for counted, difference in ((93, -7), (93, 0), (95, 2)):
             assert cli.ok("supply", "count", LOT, counted, *own)["difference"] == difference
-        assert NAME in cli.run("supply", "count", LOT, 95, *own).out
+        said = cli.run("supply", "count", LOT, 95, *own).out
+        assert NAME in said
+        assert "the stock is 95\n105 are on the way to you. If you have counted these" in said
         box = events.packing("hospital-a", cli.unit("hospital-a"), [], AT_MS + 4)
         box["childQuantityList"] = [{"epcClass": names.link(LOT), "quantity": 90}]
         cli.capture("hospital-a", box)

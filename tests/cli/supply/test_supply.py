@@ -552,6 +552,24 @@ def test_quarantine_is_placed_and_lifted(cli: SupplyCommands) -> None:
     assert cli.locate(pack)["holds"] == []
 
 
+def test_a_lift_names_the_hold_that_it_ends_and_those_that_remain(cli: SupplyCommands) -> None:
+    (pack,) = cli.delivered()
+    for member, disposition in (("hospital-a", "damaged"), ("manufacturer", "stolen")):
+        report = events.receiving(member, [pack], AT_MS + 9)
+        cli.capture(member, report | {"bizStep": "inspecting", "disposition": disposition})
+    cli.ok("supply", "quarantine", "place", pack, "--reason", "damage", "--as", "hospital-a")
+    lift = ("supply", "quarantine", "lift", pack, "--as")
+    first = cli.output(*lift, "hospital-a-doctor")
+    assert "lifted a quarantine" in first
+    assert "such as damage, which another lift ends" in first
+    assert "(manufacturer), which this lift cannot end" in first
+    second = cli.ok(*lift, "hospital-a-doctor")
+    assert (second["lifted"], second["remaining"]["liftable"]) == ("reported", [])
+    assert "quarantine.unknown" in cli.run(*lift, "hospital-a-doctor").err
+    assert cli.locate(pack)["holds"] == ["quarantined"]
+    assert "no hold remains" in cli.output(*lift, "manufacturer-administrator")
+
+
 def test_suspect_report_is_resolved_by_a_verification(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     cli.ok(

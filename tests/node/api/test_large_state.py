@@ -297,6 +297,7 @@ def requests(chain: LargeChain) -> Iterator[tuple[endpoints.Endpoint[Any], str, 
         yield endpoints.TRACE, name, {}
         yield endpoints.VERDICT, "", {"code": name}
         yield endpoints.EXPORTS, name, {}
+        yield endpoints.GOODS_HOLDS, "", {"subject": name}
     for name in (*chain.lots, *products):
         yield endpoints.HOLDERS, name, {}
         yield endpoints.OUTCOMES, name, {}

@@ -1,12 +1,16 @@
 /** Forms that place and lift the organization's own hold on an item or a lot. */
 
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { Choices, Form, html } from "../lib/ui.js";
+import { Problem } from "../lib/problems.js";
+import { Button, Choices, Form, Loaded, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { conditionText, goodsName, isClass } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 
-/** @typedef {{session: Session, cancel: () => void, finish: (text: string) => unknown}} Props */
+/**
+ * @typedef {{session: Session, cancel: () => void,
+ *   finish: (text: string, tone?: string) => unknown}} Props
+ */
 
 const REASONS = ["damage", "temperature", "quality", "documents", "other"];
 
@@ -39,16 +43,56 @@ export function PlaceHold({ session, subject, cancel, finish }) {
   <//>`;
 }
 
+/** @typedef {{liftable: string[], others: {kind: string, organization?: string}[], current: boolean}} Holds */
+
+/** @param {string} kind */
+const holdText = (kind) => t(`goods.holds.kinds.${kind}`);
+
+/** Names each of the holds, and who has placed it. @param {Session} session @param {Holds} holds */
+function holdsText(session, { liftable, others }) {
+  const theirs = others.map(({ kind, organization }) =>
+    organization ? `${holdText(kind)} (${session.nameOf(organization)})` : holdText(kind),
+  );
+  return [...liftable.map(holdText), ...theirs].join("; ");
+}
+
 /** A hold can be on a container or the lot, so the form names it. @param {Props & {subject: string}} props */
 export function LiftHold({ session, subject, cancel, finish }) {
+  /** @returns {Promise<Holds>} */
+  const readHolds = () => session.get(`/v1/supply/holds?subject=${encodeURIComponent(subject)}`);
+  const load = useLoad(readHolds, [subject]);
+
   async function lift() {
+    // After a colleague's lift, this one would end the next hold, which nobody has decided.
+    const present = await readHolds();
+    if (!present.current || present.liftable[0] !== load.data?.liftable[0]) {
+      await load.reload();
+      throw new Problem("quarantine.changed");
+    }
     const { organization } = session.wallet;
     await session.submit([{ type: "quarantine.lift", subject, organization }]);
+    // The lift is committed, so an error must not invite a second one.
+    const after = await readHolds().catch(() => null);
+    if (!after?.current) return finish(t("goods.holds.lift.unsure"), "warning");
+    const holds = holdsText(session, after);
+    if (holds) return finish(t("goods.holds.lift.remaining", { holds }), "warning");
     return finish(t("goods.holds.lift.done"));
   }
-  return html`<${Card} title=${t("goods.holds.lift.title", { goods: goodsName(subject) })}>
-    <${Form} submit=${t("goods.holds.lift.submit")} action=${lift} cancel=${cancel}>
+
+  /** @param {Holds} holds */
+  function form({ liftable: [first, ...later], ...rest }) {
+    if (!first)
+      return html`<p role="status">${t("goods.holds.lift.none")}</p>
+        <${Button} kind="secondary" action=${() => finish("")}>${t("goods.holds.lift.close")}<//>`;
+    const holds = holdsText(session, { ...rest, liftable: later });
+    return html`<${Form} submit=${t("goods.holds.lift.submit")} action=${lift} cancel=${cancel}>
+      <p><strong>${t("goods.holds.lift.ends", { hold: holdText(first) })}</strong></p>
+      ${holds && html`<p>${t("goods.holds.lift.stays", { holds })}</p>`}
       <p>${t("goods.holds.lift.hint")}</p>
-    <//>
+    <//>`;
+  }
+
+  return html`<${Card} title=${t("goods.holds.lift.title", { goods: goodsName(subject) })}>
+    <${Loaded} load=${load}>${form}<//>
   <//>`;
 }

@@ -85,19 +85,19 @@ export function Medicine({ session, id }) {
   const state = !first ? "absent" : first.days_of_supply === null ? "idle" : "lasts";
   const wanted = own.flatMap((each) => each.products)[0] ?? known ?? { id: `01/${products[0]}` };
   const [form, setForm] = useState(/** @type {any} */ (null));
-  const [done, setDone] = useState("");
+  const [done, setDone] = useState({ text: "", tone: "" });
   /** @param {string} kind @param {any} row @param {any} [lot] */
   const opener = (kind, row, lot, texts = "goods.stock") =>
     html`<${Button}
       kind="secondary"
-      action=${() => (setDone(""), setForm({ kind, row, lot, subject: lot?.id }))}
+      action=${() => (setDone({ text: "", tone: "" }), setForm({ kind, row, lot, subject: lot?.id }))}
       >${t(`${texts}.${kind}.open`)}<//
     >`;
   /** @param {string} text */
-  async function finish(text) {
+  async function finish(text, tone = "good") {
     await load.reload();
     setForm(null);
-    setDone(text);
+    setDone({ text, tone });
   }
   /** @param {any} row @param {any} lot */
   const lotCells = (row, lot) => [
@@ -131,7 +131,7 @@ export function Medicine({ session, id }) {
     ${lots.length > 0 && html`<${Table} titles=${titles("lot", "expiry", "in_hand", "usable", "will_expire", "actions")} rows=${lots} />`}
     <div class="actions">${opener("need", wanted)}</div>
     ${form && html`<${FORMS[form.kind]} key=${form.kind + form.lot?.id} session=${session} ...${form} finish=${finish} reload=${load.reload} cancel=${() => setForm(null)} />`}
-    <div role="status">${done && html`<p class="notice good">${done}</p>`}</div>
+    <div role="status">${done.text && html`<p class="notice ${done.tone}">${done.text}</p>`}</div>
     <${Notices} session=${session} notices=${notices} reload=${load.reload} />
     <h2>${t("goods.stock.others")}</h2>
     ${

@@ -55,14 +55,19 @@ function toneOf(verdict) {
 /** @param {{session: Session, verdict: any, reload: () => unknown}} props */
 function Verdict({ session, verdict, reload }) {
   const [form, setForm] = useState(/** @type {any} */ (null));
+  const [outcomeText, setOutcomeText] = useState("");
   /** @param {string} kind @param {any} component @param {string} subject */
   const opener = (kind, component, subject) =>
-    html`<${Button} kind="secondary" action=${() => setForm({ component, subject })}
+    html`<${Button}
+      kind="secondary"
+      action=${() => (setOutcomeText(""), setForm({ component, subject }))}
       >${t(`goods.holds.${kind}.open`)}<//
     >`;
-  async function finish() {
+  /** @param {string} text */
+  async function finish(text) {
     await reload();
     setForm(null);
+    setOutcomeText(text);
   }
   /** @type {{findings: any[], reasons: any[]}} */
   const { findings, reasons } = verdict;
@@ -107,7 +112,8 @@ function Verdict({ session, verdict, reload }) {
         ${verdict.liftable.length > 0 && opener("lift", LiftHold, verdict.liftable[0])}
       </div>
     </section>
-    ${form && html`<${form.component} session=${session} subject=${form.subject} finish=${finish} cancel=${() => setForm(null)} />`}`;
+    ${form && html`<${form.component} session=${session} subject=${form.subject} finish=${finish} cancel=${() => setForm(null)} />`}
+    <div role="status">${outcomeText && html`<p class="notice">${outcomeText}</p>`}</div>`;
 }
 
 /** @param {Session} session @param {any} verdict */

@@ -5,13 +5,13 @@ import { Field, Form, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { captureEvents, objectEvent } from "./capture.js";
 import { Findings } from "./findings.js";
-import { amountOf, exact, lotText, quantityText, unitName } from "./wording.js";
+import { amountOf, exact, inHand, lotText, quantityText, unitName } from "./wording.js";
 /** @import {Problem} from "../lib/problems.js" */
 /** @import {Session} from "../lib/session.js" */
 
 /**
  * @typedef {{session: Session, kind: string, row: any, lot?: any, cancel: () => void,
- *   finish: (text: string) => unknown, reload: () => unknown}} Props `row` is the product's row in
+ *   finish: (text: string, tone?: string) => unknown, reload: () => unknown}} Props `row` is the product's row in
  *   the stock list.
  */
 
@@ -42,18 +42,6 @@ function QuantityForm({ kind, row, lot, cancel, action, limits, submit, children
   </section>`;
 }
 
-/** Returns how much of a lot the node has in the organization's stock. @param {Props} props */
-async function inHand({ session, row, lot }) {
-  /** @type {{rows: any[]}} */
-  const { rows } = await session.get(`/v1/stock/${encodeURIComponent(row.id)}`);
-  const own = rows.filter(
-    ({ organization, id, unit }) =>
-      organization === row.organization && id === row.id && unit === row.unit,
-  );
-  const entries = own.flatMap(({ lots }) => lots).filter(({ id }) => id === lot.id);
-  return exact(entries.reduce((sum, entry) => sum + entry.in_hand, 0));
-}
-
 /** @param {number} atMs @param {string} name @param {number} quantity @param {string} unit */
 function countEvent(atMs, name, quantity, unit) {
   if (quantity) return objectEvent(atMs, [{ name, quantity, unit }], COUNT);
@@ -77,7 +65,7 @@ export function Count(props) {
     setProblems([]);
     const counted = Number(quantity);
     // Goods may have moved since the page was loaded.
-    const recorded = await inHand(props);
+    const recorded = (await inHand(session, lot.id, row.unit)).quantity;
     const isConfirmed = doubt?.counted === counted && doubt.recorded === recorded;
     if (Math.abs(counted - recorded) > LARGE_SHARE * recorded && !isConfirmed)
       return setDoubt({ counted, recorded });
@@ -87,7 +75,12 @@ export function Count(props) {
     setProblems(found);
     // A count takes effect even if it gives a later step a finding.
     if (found.length) return props.reload();
-    const change = exact(counted - recorded);
+    const after = await inHand(session, lot.id, row.unit);
+    if (!after.current) return finish(t("goods.stock.count.unsure"), "warning");
+    // A later event, or one from a clock that is ahead, changes the stock after the count.
+    if (after.quantity !== counted)
+      return finish(t("goods.stock.count.moved", { quantity: text(after.quantity) }), "warning");
+    const change = exact(after.quantity - recorded);
     if (!change) return finish(t("goods.stock.count.same"));
     const key = change < 0 ? "goods.stock.count.less" : "goods.stock.count.more";
     return finish(t(key, { quantity: text(Math.abs(change)) }));
@@ -99,6 +92,7 @@ export function Count(props) {
     limits=${{ min: 0, onInput: () => setDoubt(null) }}
     submit=${doubt && t("goods.stock.count.confirm")}
   >
+    ${lot.on_the_way > 0 && html`<p class="notice">${t("goods.stock.count.on_the_way", { quantity: text(lot.on_the_way) })}</p>`}
     <div role="status">
       ${doubt && html`<p class="notice warning">${t("goods.stock.count.large", { counted: text(doubt.counted), recorded: text(doubt.recorded) })}</p>`}
       <${Findings} problems=${problems} />

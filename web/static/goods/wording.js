@@ -73,6 +73,19 @@ export function lotText(name) {
 /** Rounds to the millionths in which the ledger counts. @param {number} value */
 export const exact = (value) => Number(value.toFixed(6));
 
+/**
+ * Returns how much of a lot the organization has in stock, and whether the node is up to date.
+ * @param {Session} session @param {string} lot
+ */
+export async function inHand(session, lot, unit = "") {
+  /** @type {{rows: any[], current?: boolean}} */
+  const { rows, current = true } = await session.get(`/v1/stock/${encodeURIComponent(lot)}`);
+  const own = rows.filter((row) => row.organization === session.wallet.organization);
+  const lots = own.flatMap((row) => ((row.unit ?? "") === unit ? row.lots : []));
+  const entries = lots.filter(({ id }) => id === lot);
+  return { quantity: exact(entries.reduce((sum, entry) => sum + entry.in_hand, 0)), current };
+}
+
 /** @param {Amount} amount */
 export const valueOf = ({ mantissa, exponent }) => Number(`${mantissa}e${exponent}`);
 
