@@ -9,7 +9,7 @@ import pytest
 
 from gateway.hl7v2.datatypes import coded
 from gateway.hl7v2.message import parse
-from gateway.repository.context import UNSTORED_MAX
+from gateway.index.inbox import NAMED_MAX
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import (
     ADT,
@@ -323,7 +323,7 @@ async def test_an_entry_does_not_keep_what_was_erased(ward: Ward) -> None:
 
 @pytest.mark.slow
 async def test_a_flood_of_doubtful_messages_gives_one_warning_and_loses_nothing(ward: Ward) -> None:
-    anna, count = await with_keys(ward), UNSTORED_MAX + 5
+    anna, count = await with_keys(ward), NAMED_MAX + 5
     await ward.accept(adt("A28", 1, pid("2", "Bell^Bo")))
     for number in range(count):
         result = oru(2, pid(name="Cole^Anna"), f"O{number}", K=number)
