@@ -20,6 +20,7 @@ from chain.types import VersionName
 from client.errors import WalletError
 from client.files import read_bounded, write_atomically
 from client.wallets.encrypted_file import FILE_BYTES_MAX, MODERATE, PLAIN_BYTES_MAX, lock, unlock
+from gateway.core.changes import mark_restored
 from gateway.database import Database, DatabaseProblem
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
@@ -200,6 +201,7 @@ def restore_files(directory: Directory, backup: Backup) -> NodeConfig:
             write_atomically(directory.path / name, raw)
         # The lost node may have accepted any sign-in assertion that is still valid.
         write_atomically(directory.expiry_path, b"%d" % latest_expiry_s(time.time()))
+        mark_restored(directory.path)
         config = directory.load_config({}, os.environ).config
         _restore_passphrase(directory, config, backup.passphrase)
     except BaseException:

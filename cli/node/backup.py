@@ -153,6 +153,8 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
             )
         if found.database_problem is not None:
             raise BackupIncomplete(fix="use a backup that was made while the database worked")
+        with directory.lock(""):
+            mark_restored(path)
     else:
         config = backups.restore_files(directory, found)
         for configured in backups.configured_files(directory, config):
@@ -161,7 +163,6 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
                     f"Warning: {configured} is missing or unreadable, and the node needs it."
                 )
     with directory.lock(""):
-        mark_restored(path)
         try:
             if any(found.entries.values()):
                 with backups.gateway_database(directory, config) as database:
