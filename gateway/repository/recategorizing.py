@@ -6,6 +6,7 @@ are resealed too, because other hospitals may already hold the keys that open th
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
+from client.bundle import objects_at
 from client.fhir_json import canonical, parse
 from gateway.core.errors import Erased
 from gateway.fhir.bundles import Entry
@@ -42,7 +43,9 @@ def must_take_turns(entry: Entry) -> bool:
     if resource is None or request is None or request.type not in LINKED_TYPES:
         return False
     is_update = request.method == "PUT" and request.new_client_id is None
-    return is_update or request.type in DOCUMENT_TYPES or has_links(resource)
+    # An earlier addendum may name a new document. Other uploads must not wait for one another.
+    may_restrict = request.type in DOCUMENT_TYPES and any(objects_at(resource, ("meta.security",)))
+    return is_update or may_restrict or has_links(resource)
 
 
 def owners_named(entries: Iterable[Entry], base: str) -> set[bytes]:
