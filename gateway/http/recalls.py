@@ -262,6 +262,7 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     app, known, recall = call.request.app, call.authenticated, call.arguments["id"]
     _check_treats(call)
     member = app[CHAIN].member
+    await app[SUPPLY].load()  # Until then, any capture job could be running.
     capture_gaps = event_gaps(call, member)
 
     def read(snapshot: Snapshot, state: StateSnapshot) -> tuple[Progress, list[RecordGap]]:
@@ -270,7 +271,6 @@ async def find_recall_records(call: Call) -> AffectedPatients:
 
     progress, gaps = await app[CHAIN].read_goods(read)
     _LOG.info("%s searched the records for recall %s", known.principal.hex(), recall.hex())
-    await app[SUPPLY].load()
     page = await affected_patients(
         Context(app[RESOURCES], treating_caller(call)),
         Searched(recall, progress, app[SUPPLY].products.key),
