@@ -10,6 +10,7 @@ from shutil import rmtree
 from typing import Any
 
 from chain.types import DAY_MS
+from client.inbox_flags import is_inbox_flag
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.intake import Intake
@@ -166,7 +167,19 @@ class Ward:
         return len(list(self.harness.solo.store.state.scan(ACCESS.prefix)))
 
     def versions(self) -> dict[bytes, int]:
-        """Returns the current version of each record on the chain that is not erased."""
+        """Returns the current version of each record that is not erased, except the `flags`."""
+        return {it: version for it, version in self._versions().items() if not is_inbox_flag(it)}
+
+    def flags(self) -> dict[bytes, int]:
+        """Returns the versions of the inbox's Flags, which the gateway writes in the background."""
+        return {it: version for it, version in self._versions().items() if is_inbox_flag(it)}
+
+    @property
+    def blocks(self) -> int:
+        """The chain's height, without the blocks that write the `flags`."""
+        return self.height - sum(self.flags().values())
+
+    def _versions(self) -> dict[bytes, int]:
         found = RECORD.page(self.state, b"", 100_000)
         return {it: entry.version for it, entry in found if not is_record_erased(self.state, it)}
 

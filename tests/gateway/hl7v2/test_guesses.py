@@ -277,9 +277,9 @@ async def test_an_older_shorter_text_puts_nothing_in_doubt(ward: Ward) -> None:
 async def test_a_resent_message_neither_opens_nor_reopens_an_entry(ward: Ward) -> None:
     doubtful = order(2, "NW", "apixaban", pid(name="Cole^Anna"))
     await ward.accept(WARFARIN)
-    height = ward.height
+    height = ward.blocks
     assert await ward.send(doubtful, LAB) == f"AA {OTHER_FAMILY} hl7v2.kept_both"
-    assert ward.height == height + 2, "all reasons share one entry"
+    assert ward.blocks == height + 2, "all reasons share one entry"
     (entry,) = await listed(ward)
     error = (await call(ward, "GET", f"/{entry}")).document["error"]
     assert "another family name" in error

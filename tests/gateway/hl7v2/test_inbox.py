@@ -176,9 +176,9 @@ async def test_a_rejected_fhir_dose_warns_until_it_is_stored(ward: Ward) -> None
 async def test_accepting_the_same_bytes_closes_the_entry(ward: Ward) -> None:
     robert = await admitted(ward)
     await reject(ward, BOBS_RESULT)
-    height = ward.height
+    height = ward.blocks
     await reject(ward, BOBS_RESULT)
-    assert ward.height == height
+    assert ward.blocks == height
     (rejected,) = await listed(ward)
     await ward.accept(adt("A31", 2, BOB))
     (renamed,) = set(await listed(ward)) - {rejected}
@@ -314,9 +314,9 @@ async def test_a_flood_stays_within_the_limits(ward: Ward, monkeypatch: pytest.M
     monkeypatch.setattr(inbox, "ENTRIES_MAX", 7)
     flood = [faulty(order=f"O{order}") + b"\rNTE|1||" + b"x" * 10_000 for order in range(8)]
     for data in flood[:-1]:
-        height, ward.harness.clock.now_s = ward.height, ward.harness.clock.now_s + 1
+        height, ward.harness.clock.now_s = ward.blocks, ward.harness.clock.now_s + 1
         await reject(ward, data)
-        assert ward.height == height + 1
+        assert ward.blocks == height + 1
     assert await listed(ward, "content") == ["kept"] * 3 + ["expired"] * 4
     with pytest.raises((EOFError, ExceptionGroup, ConnectionError)):
         await ward.deliver(flood[-1])

@@ -8,7 +8,6 @@ import pytest
 
 from client.builder import Provision
 from client.inbox import INBOX
-from client.inbox_flags import is_inbox_flag
 from gateway.repository import flagging
 from ledger.ids import emergency_summary
 from tests.gateway.fhir.http.outcomes import causes
@@ -57,7 +56,7 @@ async def flags(ward: Ward) -> list[int]:
     for _ in range(2):  # The first write can lose against the gateway's own.
         await ward.harness.a.gateway.inbox_flags.update()
     await ward.harness.settled()
-    return [version for record, version in ward.versions().items() if is_inbox_flag(record)]
+    return list(ward.flags().values())
 
 
 async def entries(ward: Ward) -> list[Any]:
@@ -82,7 +81,7 @@ async def test_the_other_hospital_is_warned_until_the_last_entry_ends(
     a, b = ward.harness.a, ward.harness.b
     before = {path: await b.get(path.format(anna.hex())) for path in LISTS}
     await reject(ward, *(faulty(f"O{number}") for number in range(5)))
-    await async_until(lambda: any(map(is_inbox_flag, ward.versions())), "the gateway's own Flag")
+    await async_until(ward.flags, "the gateway's own Flag")
     assert await flags(ward) == [1]
     for path, earlier in before.items():
         for site in (a, b):
@@ -120,7 +119,7 @@ async def test_an_export_has_the_warning_and_not_the_flag(ward: Ward, anna: byte
 async def test_no_client_can_change_the_flag(ward: Ward, anna: bytes) -> None:
     await reject(ward, faulty())
     await flags(ward)
-    path = f"/Flag/{next(filter(is_inbox_flag, ward.versions())).hex()}"
+    path = f"/Flag/{next(iter(ward.flags())).hex()}"
     flag = (await ward.harness.b.get(path)).document
     assert (flag["status"], "6.9" in str(flag)) == ("active", False)
     assert (await ward.harness.a.put(path, flag | {"status": "inactive"})).status == 405
@@ -197,7 +196,7 @@ async def test_a_patient_who_is_registered_later_gets_the_flag(
     await reject(ward, faulty())
     assert await flags(ward) == []
     await ward.accept(adt("A28", 1, pid()))
-    await async_until(lambda: any(map(is_inbox_flag, ward.versions())), "the Flag")
+    await async_until(ward.flags, "the Flag")
 
 
 async def test_an_erased_entry_ends_the_flag_and_an_erased_flag_is_replaced(
@@ -209,7 +208,7 @@ async def test_an_erased_entry_ends_the_flag_and_an_erased_flag_is_replaced(
     await erase(ward.harness, anna, bytes.fromhex(result.document["id"]))
     await ward.harness.settled()
     assert await flags(ward) == [2]
-    await erase(ward.harness, anna, next(filter(is_inbox_flag, ward.versions())))
+    await erase(ward.harness, anna, next(iter(ward.flags())))
     await ward.harness.settled()
     await reject(ward, faulty("O2"))
     assert (await flags(ward), await at_b(ward, anna)) == ([1], UNCHECKED)
@@ -242,4 +241,4 @@ async def test_a_flag_that_could_not_be_written_follows_later(
         outage.setattr(writer, "write", without_quorum)
         await reject(ward, faulty())
         await async_until(lambda: len(attempts) > 1, "a second attempt")
-    await async_until(lambda: any(map(is_inbox_flag, ward.versions())), "the Flag")
+    await async_until(ward.flags, "the Flag")

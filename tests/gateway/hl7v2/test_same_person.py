@@ -170,6 +170,7 @@ async def test_emergency_summary_follows_the_feeds_corrections(ward: Ward) -> No
             record
             for record, entry in RECORD.scan(state, patient)
             if entry.content and entry.content.category == emergency_summary(patient)
+            if record not in ward.flags()
         )
     details = (await site.get(f"/Patient/{copy.hex()}")).document
     assert (details["birthDate"], "identifier" in details) == ("1971-05-17", False)

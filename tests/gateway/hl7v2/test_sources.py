@@ -326,10 +326,10 @@ async def test_a_newly_mapped_fact_is_created_and_takes_its_message_along(ward: 
 @pytest.mark.long
 async def test_a_large_message_is_kept_whole_or_rejected(ward: Ward) -> None:
     patient = await with_keys(ward)
-    height, refusal = ward.height, await ward.deliver(with_file(1, 20 << 20))
+    height, refusal = ward.blocks, await ward.deliver(with_file(1, 20 << 20))
     assert refusal.startswith("AE")
     assert "POST /fhir/R4/Binary" in refusal
-    assert ward.height == height + 1  # Only the mark of its entry in the inbox.
+    assert ward.blocks == height + 1  # Only the mark of its entry in the inbox.
     assert await readable(ward, patient) == set()
     await send(ward, large := with_file(1, 300_000))
     assert await readable(ward, patient) == {large}

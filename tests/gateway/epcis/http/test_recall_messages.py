@@ -198,9 +198,9 @@ async def test_alerts_until_acknowledged(ward: Ward, recall: str, has_records: b
     ward.harness.clock.now_s += 1
     answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 0, 0)
     await ward.harness.submit(ward.harness.a.staff["service"], answer)
-    height = ward.height
+    height = ward.blocks
     await send(ward, misdated())
-    assert (await alerts(ward), ward.height) == ([], height)
+    assert (await alerts(ward), ward.blocks) == ([], height)
     await send(ward, misdated(""))
     assert await alerts(ward) == []
     ward.harness.clock.now_s += 1

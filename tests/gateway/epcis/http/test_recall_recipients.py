@@ -6,6 +6,7 @@ import shutil
 
 import pytest
 
+from client.inbox import INBOX
 from gateway.core import index_status
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.http import recalls
@@ -55,6 +56,11 @@ async def test_a_list_is_incomplete_while_the_index_is_rebuilt(
             found = await summary(market, recall)
         assert found == (1, False, ["records"], {"records": "gateway.behind"})
         may_index.set()
+        # What the lost database had is unknown until someone has checked.
+        assert await summary(market, recall) == (2, False, ["rejected"], {})
+        url = harness.b.runner.url + INBOX.path
+        (entry,) = (await harness.b.get(url)).document["items"]
+        assert (await harness.b.ask("POST", f"{url}/{entry['id']}/dismiss")).status == 200
         assert await summary(market, recall) == (2, True, [], {})
 
 

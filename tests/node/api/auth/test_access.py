@@ -101,6 +101,7 @@ ALLOWED = {
     "getVerdict": STAFF,
     "getItem": STAFF,
     "getContainers": STAFF,
+    "getHolds": STAFF,
     "traceItem": STAFF,
     "listExports": STAFF,
     "listHolders": STAFF,
