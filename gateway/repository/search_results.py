@@ -34,6 +34,7 @@ from gateway.repository.client_ids import parse_search
 from gateway.repository.context import Context
 from gateway.repository.plan_status import note_ended_plans
 from gateway.repository.unfetched import note_opened_older, note_unfetched, updated_since_ms
+from ledger import queries
 from ledger.access.decision import Decision
 from ledger.identity.persons import survivor
 from ledger.ids import owner_of
@@ -250,12 +251,22 @@ async def opened_for(
     opened = await open_and_index(context, missing)
     missing = [record for record in scope.records if record not in opened]
     if missing:
-        known = await context.in_thread(lambda: context.store.record_index.known(scope.records))
-        missing = [
-            record for record in missing if record not in known or not known[record].searchable
-        ]
+        missing = await context.in_thread(partial(_not_current, context, missing))
     opened |= await open_and_index(context, missing)
     return opened, tuple(denials)
+
+
+def _not_current(context: Context, records: Sequence[bytes]) -> list[bytes]:
+    """Returns those `records` that the index lacks, or may be about to hide. Blocking."""
+    known, state = context.store.record_index.known(records), decoded(context.store.chain.state)
+
+    def is_current(record: bytes) -> bool:
+        indexed, entry = known.get(record), queries.record(state, record)
+        if indexed is None or entry is None:
+            return False
+        return indexed.searchable and indexed.version == entry.version
+
+    return [record for record in records if not is_current(record)]
 
 
 def _named(context: Context, query: Query) -> set[bytes]:

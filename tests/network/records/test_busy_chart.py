@@ -43,7 +43,8 @@ def outcome_of(reply: Reply, record: str) -> str:
     found = [entry.get("resource") for entry in document.get("entry", ())]
     is_counted = "entry" not in document and document.get("total") == 1
     is_whole = is_counted or document.get("id") == record or record in str(found)
-    return "whole" if is_whole else "silently incomplete"
+    assert is_whole, f"silently incomplete: {reply.body!r}"
+    return "whole"
 
 
 async def keep_updating(gateways: Gateways, resources: list[Any], stop: asyncio.Event) -> None:
@@ -83,7 +84,6 @@ async def test_no_answer_lacks_a_record_without_a_warning(tmp_path: Path) -> Non
             busy = await read(200 * campaign.rounds(1))
             stop.set()
         print(*sorted(busy.items()), sep="\n")  # noqa: T201 - shown with -s, or on a failure
-        assert not [path for outcome, path in busy if outcome == "silently incomplete"]
 
         await network.wait_for_agreement()
         await gateways.get(B, f"/Patient/{ids['Patient']}/$everything", "doctor-b")

@@ -192,6 +192,34 @@ async def test_an_answer_warns_while_updates_overtake_every_attempt(
     assert b"being updated" not in (await chart.ask("clinician", "Patient", path)).body
 
 
+@pytest.mark.parametrize(
+    "path", ["/AllergyIntolerance?_id={}", "/Provenance?target=AllergyIntolerance/{}"]
+)
+async def test_a_record_is_found_while_the_index_commits_its_withdrawal(
+    chart: Chart, monkeypatch: pytest.MonkeyPatch, path: str
+) -> None:
+    """The index has noted the update before the request, and hides the old version during it."""
+    gateway = chart.harness.b.gateway
+    index, slow_commits = gateway.record_index, []
+    withdraw = index._index.withdraw
+    await chart.fetch()
+    with monkeypatch.context() as patch:
+        patch.setattr(index._index, "withdraw", lambda _, known: slow_commits.append(known))
+        await chart.update("AllergyIntolerance")
+        await chart.harness.settled()
+    old = slow_commits[0]
+    record = bytes.fromhex(chart.resources["AllergyIntolerance"]["id"])
+
+    async def commit(_: int) -> None:
+        with gateway.database.writing() as rows:
+            if index.known([record])[record] == old:
+                withdraw(rows, old)
+
+    with around_views(chart.harness, commit):
+        reply = await chart.harness.b.get(path.format(record.hex()))
+    assert record.hex() in str(reply.document.get("entry"))
+
+
 async def test_a_pseudonyms_patient_is_not_unknown_while_it_is_updated(chart: Chart) -> None:
     path = f"/Patient/{chart.resources['Patient']['id'][:32]}"
     for reply in await answers(chart, "clinician", "Patient", path):
