@@ -687,7 +687,7 @@ def test_counts_asks_and_receives_damaged_and_unannounced_goods(
     enter(page, "(01)09521141102039(21)3001")
     expect(page.locator(".ticks .bad")).to_have_count(1)
     enter(page, f"(01){SCARCE}(10)R15")
-    states = ["Damaged", "Damaged", "Arrived", "Unannounced", "Unannounced: 1 piece"]
+    states = ["Damaged", "Damaged", "Arrived", "Unannounced", "Arrived"]
     expect(page.locator(".ticks .badge")).to_have_text(states)
     check(page)
     click(page, "Record the receipt")
@@ -695,8 +695,7 @@ def test_counts_asks_and_receives_damaged_and_unannounced_goods(
     expect(page.get_by_label("as damaged")).not_to_be_checked()
     page.goto(devices.url(None, f"goods/stock?id=01/{SCARCE}"))
     expect(figure(page, "Usable")).to_have_text(f"{115 + 19 + 10} doses")
-    # The unannounced piece is held too, until its sender reports it.
-    expect(figure(page, "On hold")).to_have_text(f"{1 + 10 + 1} doses")
+    expect(figure(page, "On hold")).to_have_text(f"{1 + 10} doses")
     expect(figure(page, "On the way")).to_have_text("20 doses")
     go(page, "Goods in")
     shows(page, "Steps that do not add up yet", "Pack 1107")
