@@ -159,7 +159,9 @@ def result(name: str, patient: str) -> dict[str, Any]:
 
 
 def results(app: Page) -> set[str]:
-    return {each["code"].get("text") for each in app.evaluate(READ, "Observation")}
+    found = app.evaluate(READ, "Observation")
+    assert not [each["issue"] for each in found if "issue" in each], "the search has a warning"
+    return {each["code"].get("text") for each in found}
 
 
 def test_app_reads_entries_under_more_keys_than_one_consent_holds(
