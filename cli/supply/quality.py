@@ -345,6 +345,8 @@ _HOLDS: Final[dict[HoldKind | None, str]] = {
     "suspect": "a report that the goods may be falsified",
     "excursion": "a temperature excursion",
     "unbacked": "a receipt of more than was shipped",
+    "container": "a hold on a container that the goods are or were in",
+    "part": "a hold on some of the packs, lots or contents",
 }
 
 
@@ -382,7 +384,7 @@ async def place(
 @click.option(
     "--of",
     "organization",
-    help="For regulators: the organization whose hold to lift (default: your own).",
+    help="For regulators: lift only this organization's hold.",
 )
 @administrator_command
 async def lift(session: Session, subject: Scanned, organization: str | None) -> None:

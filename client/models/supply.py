@@ -157,6 +157,8 @@ HoldKind: TypeAlias = Literal[
     "suspect",
     "excursion",
     "unbacked",
+    "container",
+    "part",
 ]
 
 

@@ -3,12 +3,13 @@
 from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple, TypeAlias
 
-from ledger.supply.naming import is_class
+from ledger.supply.naming import is_class, is_product
 from supply_view.answers.checks import ends_own_report
 from supply_view.answers.orders import Order, Orders, in_force
+from supply_view.answers.stock import Shelves
 from supply_view.facts import Decision
 from supply_view.rules import lifts
-from supply_view.rules.goods import Grade, HoldKind, Pile
+from supply_view.rules.goods import BARRED, Contents, Grade, HoldKind, Pile
 from supply_view.rules.tree import Tree
 from supply_view.snapshot import Snapshot
 
@@ -22,7 +23,11 @@ Kind: TypeAlias = Literal[
     "suspect",
     "excursion",
     "unbacked",
+    "container",
+    "part",
 ]
+"""`container` is a hold that quantities have from a container, and `part` one on only some packs,
+lots or contents."""
 _OF_ORDERS: Final[dict[str, Kind]] = {
     "recalled": "recall",
     "quarantined": "quarantine",
@@ -38,7 +43,11 @@ _OF_ITEMS: Final[dict[HoldKind, Kind]] = {
     "condemned": "excursion",
 }
 """`in_use` is missing, because it forbids only a sale."""
-_OF_GRADES: Final[dict[Grade, Kind]] = {"unbacked": "unbacked", "spoiled": "excursion"}
+_OF_GRADES: Final[dict[Grade, Kind]] = {
+    "unbacked": "unbacked",
+    "spoiled": "container",
+    "pack_held": "part",
+}
 
 
 class OtherHold(NamedTuple):
@@ -77,6 +86,9 @@ def _others_on_item(snapshot: Snapshot, tree: Tree, lift: Decision) -> Iterator[
         if hold.kind in _OF_ITEMS and not lifts.may_lift(lift, location, hold):
             has_author = hold.kind in {"quarantine", "reported"}
             yield OtherHold(_OF_ITEMS[hold.kind], hold.member if has_author else "")
+    for lot, grade in snapshot.sums(Contents(lift.subject)):
+        if grade in BARRED or tree.is_stopped(lot):
+            yield OtherHold("part")
 
 
 def _others_on_class(snapshot: Snapshot, tree: Tree, lift: Decision) -> Iterator[OtherHold]:
@@ -86,8 +98,22 @@ def _others_on_class(snapshot: Snapshot, tree: Tree, lift: Decision) -> Iterator
             yield _of_order(order)
     stock = tree.stock(tree.shelf, lot)
     if stock["held"] > snapshot.sums(Pile(tree.shelf, lot)).get("held", 0):
-        yield OtherHold("reported")  # It is in containers, which have their own holds.
+        yield OtherHold("container")
     yield from (OtherHold(kind) for grade, kind in _OF_GRADES.items() if stock[grade])
+    if is_product(lot) and _has_held_lot(Shelves(snapshot, tree.member, lift.committed_ms), lot):
+        yield OtherHold("part")
+
+
+def _has_held_lot(shelves: Shelves, product: str) -> bool:
+    """Returns whether any stock of a product is held for another reason than the product."""
+    for lot, grades in shelves.grades("active", product).items():
+        if lot == product:
+            continue
+        terms = shelves.terms(lot)
+        has_order = any(order.subject != product for order in terms.orders)
+        if has_order or terms.stopped_ms is not None or not grades.keys().isdisjoint(BARRED):
+            return True
+    return False
 
 
 def _of_order(order: Order) -> OtherHold:

@@ -19,7 +19,9 @@ def may_lift(lift: Decision, location: Location, hold: Hold) -> bool:
         return hold.member == lift.organization
     if hold.kind in RELEASABLE:
         is_own = any(location.may_release(member, hold) for member in lift.acts_for)
-        return is_own or lift.is_from_regulator
+        # A regulator that names another organization means only that one's reports.
+        is_named = lift.organization in lift.acts_for or hold.member in {"", lift.organization}
+        return is_own or (lift.is_from_regulator and is_named)
     return hold.kind == "disputed" and lift.is_from_regulator
 
 

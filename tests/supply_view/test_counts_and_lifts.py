@@ -4,9 +4,11 @@ import pytest
 
 from supply_view.answers.holds import holds_before
 from supply_view.answers.own_holds import proposed_lift
+from supply_view.names import product_of
 from tests.supply_view.asking import approved, findings, refused, stock, wrong_answers
 from tests.supply_view.parts import node_answers
 from tests.supply_view.telling import (
+    CASE,
     HOSPITAL,
     LOT,
     MAKER,
@@ -17,6 +19,7 @@ from tests.supply_view.telling import (
     decide,
     deliver,
     event,
+    fill,
     inspect,
     lift,
     make,
@@ -29,6 +32,14 @@ STOLEN = (*PACK, inspect(MAKER, "04:00", "stolen", A))
 BAGS = (make((LOT, 100)), *deliver(HOSPITAL, (LOT, 100)))
 DAMAGED = (*BAGS, inspect(HOSPITAL, "04:00", "damaged", (LOT, 10)))
 QUARANTINED = (*DAMAGED, decide(HOSPITAL, "05:00", "quarantine", LOT))
+CASE_OF_BAGS = (make((LOT, 50)), fill(MAKER, "00:01", CASE, (LOT, 50)), *deliver(HOSPITAL, CASE))
+DAMAGED_IN_CASE = (
+    make(A),
+    fill(MAKER, "00:01", CASE, A),
+    *deliver(HOSPITAL, CASE),
+    inspect(HOSPITAL, "04:00", "damaged", A),
+)
+CONTAINER, PART = [("container", "")], [("part", "")]
 UNKNOWN_LOT = f"{LOT}X"
 
 
@@ -48,6 +59,14 @@ CASES = {
     "a regulator lifts the manufacturer's report": (
         (*STOLEN, decide(REGULATOR, "05:00", "lift", A)),
         [approved(HOSPITAL, A)],
+    ),
+    "a regulator lifts the holder's report, and not the manufacturer's": (
+        (
+            *STOLEN,
+            inspect(HOSPITAL, "04:30", "damaged", A),
+            decide(REGULATOR, "05:00", "lift", A, organization=HOSPITAL),
+        ),
+        [refused(HOSPITAL, A), node_answers(lift("06:00", A), "quarantine.unknown")],
     ),
     "a stranger lifts the holder's report": (
         (*PACK, inspect(HOSPITAL, "04:00", "damaged", A), decide(PHARMACY, "05:00", "lift", A)),
@@ -117,6 +136,14 @@ def test_a_hold_ends_only_on_purpose(title):
         ),
         ((*DAMAGED, recall("05:00", LOT)), LOT, ["reported"], [("recall", MAKER)]),
         ((*BAGS, decide(HOSPITAL, "05:00", "suspect", LOT)), LOT, ["quarantine"], []),
+        ((*CASE_OF_BAGS, decide(HOSPITAL, "05:00", "quarantine", CASE)), LOT, [], CONTAINER),
+        ((*CASE_OF_BAGS, inspect(HOSPITAL, "05:00", "damaged", CASE)), LOT, [], CONTAINER),
+        (CASE_OF_BAGS, CASE, [], []),
+        (DAMAGED_IN_CASE, CASE, [], PART),
+        (DAMAGED_IN_CASE, LOT, [], PART),
+        (DAMAGED, product_of(LOT), [], PART),
+        ((*BAGS, decide(HOSPITAL, "05:00", "quarantine", LOT)), product_of(LOT), [], PART),
+        (BAGS, product_of(LOT), [], []),
         (STOLEN, A, [], [("reported", MAKER)]),
         (
             (*STOLEN, decide(HOSPITAL, "05:00", "quarantine", A)),
