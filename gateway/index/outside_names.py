@@ -290,6 +290,7 @@ class OutsideNames(BlockConsumer):
             record[-SUFFIX_BYTES:]: record
             for record in erased
             if record not in indexed and not is_derived(state, record)
+            if not self._index.is_undecrypted(record)  # The gateway never knew its names.
         }
         return len(self._erased(unindexed)) < len(unindexed)
 

@@ -572,12 +572,16 @@ class RecordIndex:
             items.append(index_item(record, entry, content))
             size += len(content)
         # Other members' records do not count, or any member could cause a lasting warning.
-        if own := [
-            (record,) for record, entry in skipped if entry.organization == self._chain.member
-        ]:
-            with self._database.writing() as rows:
-                rows.many("INSERT INTO undecrypted VALUES (?) ON CONFLICT DO NOTHING", own)
+        if own := [record for record, entry in skipped if entry.organization == self._chain.member]:
+            with self._database.writing() as rows, self._chain.snapshot() as state:
+                stored = [(record,) for record in own if not is_record_erased(state, record)]
+                rows.many("INSERT INTO undecrypted VALUES (?) ON CONFLICT DO NOTHING", stored)
         self.add(items, outdated, height)
+
+    def is_undecrypted(self, record: bytes) -> bool:
+        """Returns whether the index has tried and failed to decrypt an own `record`."""
+        with self._database.reading() as rows:
+            return rows.one("SELECT 1 FROM undecrypted WHERE record = ?", (record,)) is not None
 
     def has_undecrypted(self) -> bool:
         """Returns whether a current record of this organization is missing from the index because

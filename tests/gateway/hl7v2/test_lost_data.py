@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from client.inbox import INBOX
+from client.wallets.wallet import recipient
 from gateway.core.changes import mark_restored
 from gateway.index.search import index as search_index
 from gateway.keys.vault import GATEWAY_FOLDER
@@ -129,6 +130,18 @@ async def test_a_restore_during_an_erasure_opens_one_entry_and_keeps_nothing_era
     await rebuild(ward)
     assert RESTORED in await listed(ward)
     assert (await ward.harness.a.get(f"/Patient/{anna.hex()}")).status == 410
+
+
+async def test_erasing_what_the_gateway_could_never_read_loses_nothing(ward: Ward) -> None:
+    harness, anna = ward.harness, await with_keys(ward)
+    service, wallet = harness.a.staff["service"], harness.wallet(anna)
+    builder = harness.builder(service)
+    builder.put(b"{}", builder.open_category(anna, (recipient(wallet),)))
+    await harness.finish(builder)
+    await harness.settled()
+    await erase(harness, anna)
+    await harness.settled()
+    assert await listed(ward) == {}
 
 
 @pytest.mark.parametrize("is_indexed", [True, False])
