@@ -14,7 +14,7 @@ from msgspec import defstruct, field, structs
 from chain.codec import Codec, Record
 from chain.genesis import Parameters
 from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyAppoint, ProxyName
-from ledger.schema.discovery import DiscoveryAction
+from ledger.schema.discovery import DiscoveryAction, DiscoveryAsk
 from ledger.schema.fields import BasisKind
 from ledger.schema.goods import EventStrike
 from ledger.schema.quality import RecallMatch
@@ -34,7 +34,8 @@ ADDITIONS: Final[dict[int, tuple[object, ...]]] = {
         (BasisKind, "lookup"),
         (AccessLog, "user"),
         (ProxyAppoint, "except_restricted"),
-    )
+    ),
+    3: ((DiscoveryAsk, "user"),),
 }
 """What each rules version after the first adds: a member of a union, such as an action, as its
 class; a field or parameter as `(class, name)`; and a value of a `Literal` as `(Role, value)`."""

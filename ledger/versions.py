@@ -30,7 +30,8 @@ class RuleSet(NamedTuple):
 
 
 RULE_SETS: Final[dict[int, RuleSet]] = {
-    2: RuleSet("0.1.0rc2", in_version(ACTION, 2), check_action, RULES)
+    2: RuleSet("0.1.0rc2", in_version(ACTION, 2), check_action, RULES),
+    3: RuleSet("0.1.0", in_version(ACTION, 3), check_action, RULES),
 }
 """Maps each rules version that this software supports to its rules. No ledger rule may read this
 mapping, because it differs between nodes that run different software."""

@@ -23,7 +23,7 @@ from simulator.runtime.machine import Keyring
 NAMES: Final = (*"abcdefghijklm", *(f"o{letter}" for letter in "abcdefghijklmnopqrstu"))
 MEMBERS_MAX: Final = len(NAMES)
 PARAMETERS: Final = Parameters(
-    rules_version=2, timeout_base_ms=1_000, timeout_ms_max=8_000, idle_timeout_ms=5_000
+    rules_version=3, timeout_base_ms=1_000, timeout_ms_max=8_000, idle_timeout_ms=5_000
 )
 _ENCRYPTION: Final = EncryptionKey(ENCRYPTION_SUITE, b"e" * ENCRYPTION_KEY_BYTES)
 ADDRESSES: Final = ("127.0.0.1:1",)

@@ -192,5 +192,5 @@ class Membership:
         cluster, machine = self._cluster, self._cluster.machines[change.member]
         key = cluster.consortium.keys[change.member].of(change.key)
         at_ms = max(machine.clock.wall_ms(), cluster.signing_ms(*cluster.running))
-        statement = Readiness(change.member, key.public, machine.tip[0], at_ms, 2)
+        statement = Readiness(change.member, key.public, machine.tip[0], at_ms, 3)
         return (sign_readiness(statement, key, cluster.genesis.hash),)

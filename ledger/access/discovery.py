@@ -28,6 +28,7 @@ from ledger.schema.discovery import (
     QuestionCountEntry,
     QuestionEntry,
 )
+from ledger.schema.fields import Purpose
 from ledger.schema.identity import PRINCIPAL
 from ledger.state import EntryReader
 
@@ -36,9 +37,9 @@ CLINICIAN_SHARES: Final = 10
 
 
 def ask(request: Request, action: DiscoveryAsk) -> None:
-    """Records a clinician's question to other members, within the day's limits."""
+    """Records a question to other members, within the day's limits."""
     state, now_ms = request.state, request.block.timestamp_ms
-    check_asker(state, request.member, action.actor, action.purpose)
+    check_asker(state, request.member, action.actor, action.purpose, action.user)
     if action.purpose == "TREAT" and len(action.members) > ASKED_ROUTINELY_MAX:
         raise Rejected("discovery.too_many_members", "members")
     for index, member in enumerate(action.members):
@@ -47,7 +48,9 @@ def ask(request: Request, action: DiscoveryAsk) -> None:
     if QUESTION.get(state, action.question) is not None:
         raise Rejected("discovery.exists", "question")
     limit = request.parameters.discoveries_max
-    if _count(request, action.actor, action.purpose) > limit // CLINICIAN_SHARES:
+    # A service asks for many people, so only its member's limit applies to it.
+    is_clinician = action.user is None
+    if is_clinician and _count(request, action.actor, action.purpose) > limit // CLINICIAN_SHARES:
         raise Rejected("discovery.share_used", "question")
     if _count(request, request.author, action.purpose) > limit:
         raise Rejected("discovery.too_many", "question")
@@ -59,6 +62,7 @@ def ask(request: Request, action: DiscoveryAsk) -> None:
         action.members,
         action.note,
         now_ms,
+        user=action.user,
     )
     QUESTION.put(state, action.question, entry=entry)
     listed = ListedQuestionEntry(action.question)
@@ -66,16 +70,22 @@ def ask(request: Request, action: DiscoveryAsk) -> None:
     QUESTION_HISTORY.put(state, now_ms, action.question, entry=listed)
 
 
-def check_asker(state: EntryReader, member: str, actor: bytes, purpose: str) -> None:
-    """Raises `Rejected` unless `actor` may ask other members on behalf of `member`."""
+def check_asker(
+    state: EntryReader, member: str, actor: bytes, purpose: Purpose, user: bytes | None
+) -> None:
+    """Raises `Rejected` unless `actor` may ask other members on behalf of `member`. A service must
+    name the `user` for whom it asks, and a clinician must not."""
     staff = PRINCIPAL.get(state, actor)
-    if staff is None or staff.kind != "clinician" or staff.organization != member:
+    kind = "clinician" if user is None else "service"
+    if staff is None or staff.kind != kind or staff.organization != member:
         raise Rejected("discovery.not_clinician", "actor")
     if is_blocked(state, staff):
         raise Rejected("access.reader_suspended", "actor")
     if not is_on(state, member):
         raise Rejected("discovery.off", "question")
     if purpose not in TREATMENT:
+        raise Rejected("discovery.wrong_purpose", "purpose")
+    if kind == "service" and (purpose != "TREAT" or not staff.has_purpose(purpose)):
         raise Rejected("discovery.wrong_purpose", "purpose")
 
 
@@ -89,7 +99,7 @@ def _count(request: Request, asker: bytes, purpose: str) -> int:
 
 
 def answer(request: Request, action: DiscoveryAnswer) -> None:
-    """Records a member's answer, and logs each hit as an access by the clinician who asked."""
+    """Records a member's answer, and logs each hit as an access by whoever asked."""
     state, now_ms = request.state, request.block.timestamp_ms
     question = _read(request, action.question)
     if request.member not in question.missing:
@@ -109,6 +119,7 @@ def answer(request: Request, action: DiscoveryAnswer) -> None:
         basis="discovery",
         cited=None,
         deferred=None,
+        user=question.user,
     )
     for index, logged in enumerate(hit_accesses(action, now_ms)):
         if not may_name(state, question, request.member, owner_of(logged), now_ms):

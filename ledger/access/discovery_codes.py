@@ -41,8 +41,9 @@ DISCOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Answer each question to the member once.",
         ),
         "discovery.not_clinician": Explanation(
-            "Only a clinician can ask other hospitals, through their own organization's gateway.",
-            "Sign in as a clinician.",
+            "Only a clinician, or a service that names its user, can ask other hospitals, through "
+            "their own organization's gateway.",
+            "Sign in as a clinician. As a service, send the header Medlock-User.",
         ),
         "discovery.not_findable": Explanation(
             "The member may not name this id in an answer to this question.",
@@ -75,7 +76,7 @@ DISCOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "discovery.unknown": Explanation("No question has this id.", "Check the id."),
         "discovery.wrong_purpose": Explanation(
             "Other hospitals can be asked only in order to treat the patient.",
-            "Use the purpose TREAT or, in an emergency, ETREAT.",
+            "Use the purpose TREAT. In an emergency, a clinician can use ETREAT.",
         ),
     }
 )

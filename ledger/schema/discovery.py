@@ -9,6 +9,8 @@ from chain.types import Hash, MemberId, Milliseconds, PrincipalId, Unsigned
 from ledger.schema.fields import ItemId, Purpose
 from ledger.schema.table import Table, binary, terminated, uint32, uint64
 
+SERVICES_ASK_FROM: Final = 3
+"""The rules version that adds a question's `user`, without which no service can ask."""
 ASKED_MAX: Final = 32
 """How many members one question can ask."""
 ASKED_ROUTINELY_MAX: Final = 3
@@ -47,9 +49,10 @@ class DiscoverySet(Record, frozen=True, tag="discovery.set"):
 class DiscoveryAsk(Record, frozen=True, tag="discovery.ask"):
     """Asks `members` whether they know the person whom `note`, which is sealed to them, describes.
 
-    `actor` is the clinician who asks. `purpose` is TREAT, for up to three members, or ETREAT.
+    `actor` is the clinician or service that asks. `purpose` is TREAT, for up to three members, or
+    ETREAT. A service can ask only for TREAT, and `user` stands for the person for whom it does.
 
-    Sender: the gateway of the clinician's organization.
+    Sender: the gateway of the actor's organization.
     """
 
     question: ItemId
@@ -57,11 +60,12 @@ class DiscoveryAsk(Record, frozen=True, tag="discovery.ask"):
     purpose: Purpose
     members: AskedMembers
     note: Hash
+    user: PrincipalId | None = None
 
 
 class DiscoveryAnswer(Record, frozen=True, tag="discovery.answer"):
-    """Answers a question within a minute. Each hit is logged as an access by the clinician who
-    asked. Hits are sorted by patient, and if there are several, all are only `possible`.
+    """Answers a question within a minute. Each hit is logged as an access by the question's
+    actor. Hits are sorted by patient, and if there are several, all are only `possible`.
 
     Sender: the gateway of a member that was asked, once.
     """
@@ -98,8 +102,8 @@ class MemberAnswer(Record, frozen=True):
 
 
 class QuestionEntry(Record, frozen=True):
-    """A question that the gateway `signer` asked for the clinician `actor`, and the answers so far.
-    `note` is erased once `closed_ms` is set."""
+    """A question that the gateway `signer` asked for `actor`, and the answers so far. `note` is
+    erased once `closed_ms` is set. `user` stands for the person for whom a service asked."""
 
     organization: MemberId
     actor: PrincipalId
@@ -110,6 +114,7 @@ class QuestionEntry(Record, frozen=True):
     asked_ms: Milliseconds
     answers: Annotated[tuple[MemberAnswer, ...], Meta(max_length=ASKED_MAX)] = ()
     closed_ms: Milliseconds | None = None
+    user: PrincipalId | None = None
 
     @property
     def missing(self) -> tuple[str, ...]:

@@ -44,7 +44,7 @@ a block, and the longest lets every validator take a turn as primary."""
 _CONDITIONS: Final = NetworkConditions(delay_ms_min=90, delay_ms_max=110)
 HEALED_S: Final = 60.0
 _PARAMETERS: Final = Parameters(
-    rules_version=2, timeout_base_ms=1_000, timeout_ms_max=1_000, idle_timeout_ms=2_000
+    rules_version=3, timeout_base_ms=1_000, timeout_ms_max=1_000, idle_timeout_ms=2_000
 )
 
 

@@ -133,7 +133,7 @@ class Hospital:
             OURS, "service", (ValidKey(ED25519 + b"k" * 32, None),), key, gateway=True
         )
         self._staff = {PRINCIPAL.key(READER.principal): PRINCIPAL.encode(reader)}
-        self._staff[PARAMETERS.key()] = PARAMETERS.encode(Parameters(rules_version=2))
+        self._staff[PARAMETERS.key()] = PARAMETERS.encode(Parameters(rules_version=3))
         self._state = _State(self._staff)
         without_chain = SimpleNamespace(
             member=member,

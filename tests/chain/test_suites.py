@@ -42,14 +42,14 @@ def sender(change: Change) -> None:
     signed = Harness().prepared("admin-a", enroll_action(bytes(16))).signed
     prepare(
         SIGNED.encode(replace(signed, signature=change(signed.signature))),
-        Parameters(rules_version=2),
+        Parameters(rules_version=3),
     )
 
 
 def approval(change: Change) -> None:
     signed = Harness().prepared("admin-a", enroll_action(bytes(16))).signed
     approvals = (Approval(bytes(16), KEY.public, change(SIGNATURE)),)
-    prepare(SIGNED.encode(replace(signed, approvals=approvals)), Parameters(rules_version=2))
+    prepare(SIGNED.encode(replace(signed, approvals=approvals)), Parameters(rules_version=3))
 
 
 def transport_owner(change: Change) -> None:

@@ -86,7 +86,7 @@ class StaffedConsortium(Consortium):
                     name, name.title(), role, key.public, tuple(staff), at, PREFIXES.get(name, ())
                 )
             )
-        parameters = Parameters(rules_version=2, **TESTNET_PARAMETERS)
+        parameters = Parameters(rules_version=3, **TESTNET_PARAMETERS)
         now_ms = int(time.time() * 1_000) - 1_000
         return Genesis("test-chain", now_ms, parameters, tuple(members), ME)
 

@@ -77,7 +77,7 @@ def found_consortium(random: Random) -> Consortium:
         Genesis(
             "net",
             1_000,
-            Parameters(rules_version=2, **TESTNET_PARAMETERS),
+            Parameters(rules_version=3, **TESTNET_PARAMETERS),
             tuple(members),
             "hospital-a",
         ),
@@ -290,7 +290,7 @@ class Node:
         submission = SUBMISSION.decode(body)
         self.ledger.commit(submission.transaction, submission.attachments)
         return self._transaction(
-            prepare(submission.transaction, Parameters(rules_version=2)).id,
+            prepare(submission.transaction, Parameters(rules_version=3)).id,
             receipt=to_base64url(b"receipt"),
         )
 

@@ -40,7 +40,7 @@ async def test_consumers_get_only_successful_actions_of_subscribed_types(
     builder.add(ConsentRevoke(consent))
     built = harness.sign(builder)
     rejected = Entry(
-        prepare(built.raw, Parameters(rules_version=2)),
+        prepare(built.raw, Parameters(rules_version=3)),
         harness.b.chain.wallet.signing_key.public,
         0.0,
         "test",

@@ -153,8 +153,10 @@ def question(
     actor: str = "doctor-b",
     purpose: Purpose = "TREAT",
     members: tuple[str, ...] = ("hospital-a",),
+    user: bytes | None = None,
 ) -> DiscoveryAsk:
-    return DiscoveryAsk(person(name), person(actor), purpose, members, digest(f"who is {name}"))
+    note = digest(f"who is {name}")
+    return DiscoveryAsk(person(name), person(actor), purpose, members, note, user)
 
 
 def answer(*patients: str, name: str = "question") -> DiscoveryAnswer:

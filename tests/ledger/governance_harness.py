@@ -116,7 +116,7 @@ def activation(
     forced: bool = False,
     at_ms: int | None = None,
 ) -> ProposalOpen:
-    subject = RulesActivate(version, f"0.{version - 1}.0", after_ms, forced, at_ms)
+    subject = RulesActivate(version, f"0.{version - 2}.0", after_ms, forced, at_ms)
     return ProposalOpen(person(name), subject)
 
 
@@ -150,7 +150,7 @@ def ready(
     *,
     behind: int = 0,
     late_ms: int = 0,
-    rules: int = 2,
+    rules: int = 3,
 ) -> SignedReadiness:
     """Returns a node's readiness statement for the next block, signed with key `number`. The node
     is `behind` the tip, its clock is `late_ms` ahead, and it supports versions up to `rules`."""

@@ -41,7 +41,7 @@ from ledger.schema.person import PatientMerge, PatientSeparate
 from ledger.schema.record import CategoryOpen, RecordPut
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.state import decoded
-from ledger.switch import switched
+from ledger.switch import RETIRED_VERSION
 from ledger.versions import RULE_SETS
 from tests.support.encryption import hybrid_key
 from tests.support.signatures import BLANK_SIGNATURE
@@ -190,15 +190,23 @@ def members() -> tuple[Member, ...]:
     )
 
 
+def with_rules(parameters: Parameters | None) -> Parameters:
+    """Returns `parameters` with the newest released rules, unless they name a version."""
+    parameters = parameters or Parameters()
+    if parameters.rules_version == RETIRED_VERSION:
+        return replace(parameters, rules_version=3)
+    return parameters
+
+
 def genesis(parameters: Parameters | None = None) -> Genesis:
-    return Genesis("net", START_MS, switched(parameters or Parameters()), members(), "hospital-a")
+    return Genesis("net", START_MS, with_rules(parameters), members(), "hospital-a")
 
 
 class Harness:
     """An in-memory ledger. `submit` commits one transaction per block, and `commit` several."""
 
     def __init__(self, parameters: Parameters | None = None) -> None:
-        self.parameters = switched(parameters or Parameters())
+        self.parameters = with_rules(parameters)
         self.state = DictState(dict(genesis_writes(genesis(self.parameters))))
         self.height = 0
         self.timestamp_ms = START_MS

@@ -11,9 +11,9 @@ from ledger.versions import RULE_SETS
 
 def plant(kind: type[Record], **parts: Any) -> AbstractContextManager[Any]:
     """Replaces these `parts` of the `Rule` for the action `kind`, within a `with` block."""
-    active = RULE_SETS[2]
+    active = RULE_SETS[3]
     rules = {**active.rules, kind: active.rules[kind]._replace(**parts)}
-    return patch.dict(RULE_SETS, {2: active._replace(rules=rules)})
+    return patch.dict(RULE_SETS, {3: active._replace(rules=rules)})
 
 
 def raising(error: Exception) -> Callable[..., NoReturn]:

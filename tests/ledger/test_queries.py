@@ -70,7 +70,7 @@ def test_missing_entries_are_none(harness: Harness) -> None:
 
 def test_rejects_an_unsupported_rules_version(harness: Harness) -> None:
     with pytest.raises(InvalidMessage) as caught:
-        genesis_writes(genesis(Parameters(rules_version=3)))
+        genesis_writes(genesis(Parameters(rules_version=4)))
     assert caught.value.code == "rules.unknown_version"
 
 

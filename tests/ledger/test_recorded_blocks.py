@@ -2,7 +2,7 @@
 
 `recorded/rules-N` contains the edge-case scenarios, including rejected transactions. If this test
 fails, the change would fork existing chains, so it belongs in a new rules version. Only an
-unpublished version may be recorded again, with `--rewrite-transcripts`. Version 3 comes from
+unpublished version may be recorded again, with `--rewrite-transcripts`. Version 4 comes from
 `tests.support.next_version`. Version 1 is retired, so its blocks are only read.
 """
 
@@ -154,21 +154,21 @@ def variants(scenario: ScenarioFactory, step: Step) -> Iterator[Step]:
 
 def record(version: int) -> Recording:
     harness = Recorder()
-    if version == 2:
+    if version == 3:
         harness.run_scenarios()
         harness.decide(joining("in", card_of("clinic")))
         harness.decide(change("terms", term_blocks=7))
     shown = [
         sign_readiness(
-            Readiness(each.member, each.public_key, harness.height, harness.timestamp_ms, 3),
+            Readiness(each.member, each.public_key, harness.height, harness.timestamp_ms, 4),
             key(f"{each.member} votes"),
             harness.genesis_hash,
         )
         for each in queries.validators(harness.state)
     ]
-    harness.decide(activation("three", 3, after_ms=1), shown)
+    harness.decide(activation("four", 4, after_ms=1), shown)
     harness.commit()
-    if version == 3:
+    if version == 4:
         harness.apply(by("hospital-a-admin", next_version.BulletinPost(digest("notice"))))
     return harness.recording
 
@@ -176,7 +176,7 @@ def record(version: int) -> Recording:
 @pytest.fixture(scope="module", autouse=True)
 def _rerecord(request: pytest.FixtureRequest) -> None:
     if request.config.getoption("--rewrite-transcripts"):
-        for version, release in ((2, nullcontext), (3, next_version.installed)):
+        for version, release in ((3, nullcontext), (4, next_version.installed)):
             with release():
                 raw = msgspec.msgpack.encode(record(version))
             (RECORDED / f"rules-{version}").write_bytes(lzma.compress(raw))
@@ -191,7 +191,7 @@ def recording_of(version: int) -> Recording:
     ("release", "version"),
     [
         *((nullcontext, each) for each in RULE_SETS),
-        *((next_version.installed, each) for each in (2, 3)),
+        *((next_version.installed, each) for each in (3, 4)),
     ],
 )
 def test_recorded_blocks_replay_to_their_roots(release, version: int) -> None:
@@ -200,19 +200,20 @@ def test_recorded_blocks_replay_to_their_roots(release, version: int) -> None:
         chain = Chain(recording.genesis)
         for block in recording.blocks:
             assert chain.replay(block).block_hash == block.header.hash
-        assert queries.parameters(chain.store.state).rules_version == 3
+        assert queries.parameters(chain.store.state).rules_version == min(version + 1, 4)
 
 
-def test_the_recording_has_every_kind_of_action() -> None:
+@pytest.mark.parametrize("version", RULE_SETS)
+def test_the_recording_has_every_kind_of_action(version: int) -> None:
     """Fails if an action is added to a published rules version."""
     recorded = {
         kind_of(action)
-        for block in recording_of(2).blocks
+        for block in recording_of(version).blocks
         for raw in block.transactions
         for action in BODY.decode(SIGNED.decode(raw).body).actions
     }
-    assert recorded == set(RULE_SETS[2].rules), (
-        "if version 2 is unpublished, add the action to SCENARIOS in edge_cases/scenarios.py "
+    assert recorded == set(RULE_SETS[version].rules), (
+        "if the version is unpublished, add the action to SCENARIOS in edge_cases/scenarios.py "
         "and run this file with --rewrite-transcripts"
     )
 

@@ -36,7 +36,7 @@ from tests.support.waiting import TIMEOUT_S
 NAMES = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
 ENCRYPTION = hybrid_key(b"e" * 32)
 PARAMETERS = Parameters(
-    rules_version=2, timeout_base_ms=200, timeout_ms_max=2_000, idle_timeout_ms=1_000
+    rules_version=3, timeout_base_ms=200, timeout_ms_max=2_000, idle_timeout_ms=1_000
 )
 
 

@@ -34,7 +34,7 @@ from tests.support.next_version import NEW, OLD, BulletinPost
 from tests.support.signatures import BLANK_SIGNATURE
 
 HOUR_MS = 3_600_000
-FAR_AHEAD = SoftwareVersion("0.3.0", 4, 3, 4)
+FAR_AHEAD = SoftwareVersion("0.3.0", 5, 3, 4)
 DEVICE = PrincipalEnroll(
     member_owned(person("sensor"), "a"), "device", key("sensor").public, ENCRYPTION
 )
@@ -54,7 +54,7 @@ class Voted(LoneValidator):
         shown = []
         for member in OTHERS if isinstance(subject, RulesActivate) else ():
             signing = consortium.keys[member].newest
-            said = Readiness(member, signing.public, 0, self.now_ms, 3)
+            said = Readiness(member, signing.public, 0, self.now_ms, 4)
             shown.append(sign_readiness(said, signing, self.simulation.genesis.hash))
         vote = ProposalVote(proposal, "for", tuple(shown))
         votes = [self.signed(vote, sender=each) for each in OTHERS]
@@ -170,7 +170,7 @@ def test_peer_with_other_parameters_or_rules_is_not_penalized(one: Voted) -> Non
 
 def test_pending_transactions_are_rechecked_under_newly_active_rules(one: Voted) -> None:
     usual, strict = one.awaited(one.transaction()), one.awaited(one.signed(DEVICE))
-    one.apply_proposal(RulesActivate(3, NEW.name, 0, forced=True))
+    one.apply_proposal(RulesActivate(4, NEW.name, 0, forced=True))
     assert strict.exception().code == next_version.STRICTER
     (waiting,) = one.node.parts.mempool
     one.decide(one.executed(waiting.prepared.raw, one.signed(BulletinPost(digest("n")))).block)
@@ -179,7 +179,7 @@ def test_pending_transactions_are_rechecked_under_newly_active_rules(one: Voted)
 
 def test_client_is_told_to_retry_if_the_rules_change_during_admission(one: Voted) -> None:
     before = one.node.parameters
-    one.apply_proposal(RulesActivate(3, NEW.name, 0, forced=True))
+    one.apply_proposal(RulesActivate(4, NEW.name, 0, forced=True))
     one.node.parameters = before
     with pytest.raises(Busy, match=r"rules\.changed"):
         one.result(NodeBackend(one.node).submit(one.transaction(), ()))
@@ -187,7 +187,7 @@ def test_client_is_told_to_retry_if_the_rules_change_during_admission(one: Voted
 
 def test_build_overtaken_by_an_activation_drops_no_transaction(one: Voted) -> None:
     entry, tip = one.pool(one.transaction()), one.node.engine.tip
-    one.apply_proposal(RulesActivate(3, NEW.name, 0, forced=True))
+    one.apply_proposal(RulesActivate(4, NEW.name, 0, forced=True))
     executor = one.node.proposals._executor
     executed, stale = executor.build(tip.header, tip.validators, [entry], one.now_ms, "d")
     assert (executed.prepared, stale) == ([], [])
@@ -197,7 +197,7 @@ def test_old_software_warns_after_the_vote_and_stops_at_the_activation(
     one: Voted,
 ) -> None:
     store = one.node.parts.store
-    one.apply_proposal(RulesActivate(3, NEW.name, 1, forced=True))
+    one.apply_proposal(RulesActivate(4, NEW.name, 1, forced=True))
     one.node.active = ActiveParameters(store, OLD)
     (warning,) = one.node.health.warnings()
     assert warning.cause.startswith("this chain needs Medlock 0.2.0 or later from 20")

@@ -135,13 +135,13 @@ def test_defect_in_any_rule_fails_only_its_transaction(simulation: Simulation) -
 def test_defect_in_a_stateless_check_fails_only_its_transaction(
     simulation: Simulation, part: str, defect: Exception
 ) -> None:
-    raw, active = signed(simulation, FIRST), RULE_SETS[2]
+    raw, active = signed(simulation, FIRST), RULE_SETS[3]
 
     def check(action: Action, field: str) -> None:
         (raising(defect) if action == FIRST else active.check)(action, field)
 
     with (
-        patch.dict(RULE_SETS, {2: active._replace(check=check)})
+        patch.dict(RULE_SETS, {3: active._replace(check=check)})
         if part == "check"
         else plant(PartyRegister, **{part: raising(defect)})
     ):

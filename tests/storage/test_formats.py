@@ -18,11 +18,11 @@ def pairs() -> MemoryKeyValues:
 
 def test_previous_version_reads_the_store_until_the_new_rules_are_active(pairs) -> None:
     with next_version.installed():
-        LedgerStore.open(pairs).convert(2)
+        LedgerStore.open(pairs).convert(3)
     assert pairs.get(next_version.CONVERTED) is None
     LedgerStore.open(pairs)
     with next_version.installed():
-        LedgerStore.open(pairs).convert(3)
+        LedgerStore.open(pairs).convert(4)
         LedgerStore.open(pairs)
     assert pairs.get(next_version.CONVERTED) is not None
     with pytest.raises(StoreTooNew):

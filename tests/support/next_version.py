@@ -1,4 +1,4 @@
-"""A hypothetical next software version, with version 3 of the rules and the wire format.
+"""A hypothetical next software version, with version 4 of the rules and 3 of the wire format.
 
     python -m tests.support.next_version run --dir DIR
 
@@ -39,7 +39,7 @@ EDITS: Final = {
 from chain.genesis import Parameters
 from chain.types import Role
 from ledger.schema.identity import PrincipalEnroll
-ADDITIONS[3] = ((Parameters, "bulletins_max"), (PrincipalEnroll, "ward"), (Role, "biobank"))
+ADDITIONS[4] = ((Parameters, "bulletins_max"), (PrincipalEnroll, "ward"), (Role, "biobank"))
 """
     },
 }
@@ -85,14 +85,14 @@ from storage.formats import CONVERSIONS, Conversion
 from storage.protocols import KeyValues
 
 OLD: Final = software.installed_software()
-NEW: Final = SoftwareVersion("0.2.0", 3, 2, 3)
+NEW: Final = SoftwareVersion("0.2.0", 4, 2, 3)
 STRICTER: Final = "principal.weak_device"
-"""The error with which version 3 rejects a device whose ML-KEM key is all zeros."""
+"""The error with which version 4 rejects a device whose ML-KEM key is all zeros."""
 CONVERTED: Final = b"m/converted"
 
 
 class BulletinPost(Record, frozen=True, tag="bulletin.post"):
-    """The action that version 3 adds."""
+    """The action that version 4 adds."""
 
     bulletin: Hash
 
@@ -146,9 +146,9 @@ def installed() -> Iterator[None]:
     }
     with ExitStack() as stack:
         for change in (
-            patch.dict(RULE_SETS, {3: RuleSet(NEW.name, _ACTION, _check, rules)}),
+            patch.dict(RULE_SETS, {4: RuleSet(NEW.name, _ACTION, _check, rules)}),
             patch.dict(WIRE_VERSIONS, {3: {Kind.TRANSACTIONS: Translation(_counted, _uncounted)}}),
-            patch.dict(CONVERSIONS, {keyspace.FORMAT_VERSION: Conversion(3, _conversion)}),
+            patch.dict(CONVERSIONS, {keyspace.FORMAT_VERSION: Conversion(4, _conversion)}),
             patch.object(actions, "ACTION", _ACTION),
             patch.object(software, "VERSION", NEW.name),
         ):

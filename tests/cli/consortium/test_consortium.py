@@ -113,7 +113,7 @@ class GovernanceCommands(MemberCommands):
     def readiness(self, key: SigningKey = B_KEY, *, late_ms: int = 0) -> SignedReadiness:
         stored = self.command_node.store.tip()
         assert stored is not None
-        reply = Readiness("hospital-b", key.public, stored.header.height, now_ms() + late_ms, 2)
+        reply = Readiness("hospital-b", key.public, stored.header.height, now_ms() + late_ms, 3)
         return sign_readiness(reply, key, self.staffed_consortium.genesis.hash)
 
     def shown(self, *readiness: SignedReadiness) -> Path:
@@ -264,7 +264,7 @@ def test_forged_and_malformed_statements_are_ignored(cli: GovernanceCommands) ->
 
 
 def replace_height(readiness: Readiness) -> Readiness:
-    return Readiness(readiness.member, readiness.consensus_key, 9_999, readiness.at_ms, 2)
+    return Readiness(readiness.member, readiness.consensus_key, 9_999, readiness.at_ms, 3)
 
 
 def test_validator_can_be_removed(cli: GovernanceCommands) -> None:
@@ -380,12 +380,12 @@ def test_activation_time_is_checked_and_only_a_scheduled_version_can_be_canceled
 ) -> None:
     rules, sender = ("consortium", "rules"), ("--as", "regulator-administrator")
     with next_version.installed():
-        past = cli.fails(*rules, "activate", 3, "--at", "2020-01-01", *sender)
-        soon = cli.ok(*rules, "activate", 3, "--after", 1, *sender)["subject"]
+        past = cli.fails(*rules, "activate", 4, "--at", "2020-01-01", *sender)
+        soon = cli.ok(*rules, "activate", 4, "--after", 1, *sender)["subject"]
     assert "rules.time_passed" in past["cause"]
     assert "Propose a later time" in past["fix"]
     assert (soon["after_ms"], soon["at_ms"]) == (86_400_000, None)
-    assert "rules.not_scheduled" in cli.fails(*rules, "cancel", 3, *sender)["cause"]
+    assert "rules.not_scheduled" in cli.fails(*rules, "cancel", 4, *sender)["cause"]
 
 
 def test_recount_applies_a_proposal_that_needs_fewer_votes_after_a_suspension(
@@ -405,13 +405,13 @@ def test_recount_applies_a_proposal_that_needs_fewer_votes_after_a_suspension(
 
 
 def test_proposing_rules_requires_software_that_supports_them(cli: GovernanceCommands) -> None:
-    activating = ("consortium", "rules", "activate", 3, "--as", "regulator-administrator")
-    assert "up to version 2, not 3" in cli.fails(*activating)["cause"]
+    activating = ("consortium", "rules", "activate", 4, "--as", "regulator-administrator")
+    assert "up to version 3, not 4" in cli.fails(*activating)["cause"]
     with next_version.installed():
         made = cli.ok(*activating)
     assert made["subject"] == {
         "type": "rules.activate",
-        "version": 3,
+        "version": 4,
         "release": "0.2.0",
         "after_ms": 7 * 86_400_000,
         "forced": False,
@@ -431,7 +431,7 @@ async def test_rejection_says_when_a_key_change_is_possible(cli: GovernanceComma
         builder = TransactionBuilder(staffed.network, wallet, random_bytes)
         for key in keys:
             node = NodeEntry(key.public, transport_certificate(key), ("127.0.0.1:1",))
-            statement = Readiness("hospital-a", key.public, 0, now_ms(), 2)
+            statement = Readiness("hospital-a", key.public, 0, now_ms(), 3)
             ready = sign_readiness(statement, key, genesis_hash)
             signature = sign_transport_owner(key, genesis_hash, "hospital-a")
             builder.add(NodeAnnounce(node, ready, signature))

@@ -106,9 +106,9 @@ def test_import_equals_a_replay_and_never_overwrites_a_chain(
 def test_history_under_retired_rules_is_imported_but_not_executed(
     medlock: Terminal, directory: Directory, chain: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for version in (3, 4):
-        monkeypatch.setitem(RULE_SETS, version, RULE_SETS[2])
-    monkeypatch.delitem(RULE_SETS, 2)
+    for version in (2, 3):
+        monkeypatch.setitem(RULE_SETS, version + 2, RULE_SETS[version])
+        monkeypatch.delitem(RULE_SETS, version)
     assert run(medlock, directory, chain.export().read()).code == 0
     verified = medlock.run("chain", "verify", "export", "--dir", directory.path, "--json")
     assert (verified.document["height"], verified.document["executed"]) == (LAST, False)

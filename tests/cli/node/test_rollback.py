@@ -21,9 +21,9 @@ from tests.support.file_hashes import file_hashes
 from tests.support.installation import init_text
 from tests.support.waiting import TIMEOUT_S
 
-ACTIVE = [3, "0.2.0", 0, 7]
+ACTIVE = [4, "0.2.0", 0, 7]
 RELEASE = "needs Medlock 0.2.0 or later from height 7"
-RULES = "needs version 3 of the rules"
+RULES = "needs version 4 of the rules"
 
 
 @pytest.fixture
@@ -42,7 +42,7 @@ def node(medlock: Terminal, tmp_path: Path) -> Directory:
 
 def activate(node: Directory, activation: list[Any] | None) -> None:
     """Stores what the next release would, including a parameter that this one cannot decode."""
-    parameters = {"rules_version": 3, "bulletins_max": 5}
+    parameters = {"rules_version": 4, "bulletins_max": 5}
     with closing(LevelKeyValues.open(node.data_path)) as pairs:
         pairs.write_batch(
             (keyspace.STATE + key, b"\1" + msgpack.encode(entry))
@@ -67,7 +67,7 @@ def test_the_node_does_not_start(node: Directory) -> None:
     [
         pytest.param(ACTIVE, RELEASE, id="active"),
         pytest.param([*ACTIVE, "new"], RULES, id="new field"),
-        pytest.param([4, "0.3.0", 0, None], RULES, id="next scheduled"),
+        pytest.param([5, "0.3.0", 0, None], RULES, id="next scheduled"),
         pytest.param(None, RULES, id="next canceled"),
     ],
 )

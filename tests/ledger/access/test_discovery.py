@@ -21,7 +21,7 @@ from ledger.schema.discovery import (
     DiscoverySet,
     Hit,
 )
-from ledger.schema.identity import ORGANIZATION, KeyLease, LeaseDelegate
+from ledger.schema.identity import ORGANIZATION, KeyLease, LeaseDelegate, PrincipalEnroll
 from ledger.state import decoded
 from tests.ledger.consent_harness import (
     ANNA,
@@ -41,6 +41,7 @@ from tests.ledger.consent_harness import (
 )
 from tests.ledger.harness import (
     BLOCK_MS,
+    ENCRYPTION,
     Harness,
     digest,
     join_proposal,
@@ -96,6 +97,47 @@ def test_f1_only_a_clinician_of_a_member_that_is_on_asks_for_treatment(harness):
     assert harness.submit("gateway-b", question()).code == "discovery.exists"
     harness.submit("admin-b", DiscoverySet(HOSPITAL_B, False))
     assert harness.submit("gateway-b", question("later")).code == "discovery.off"
+
+
+@pytest.mark.parametrize(
+    ("actor", "purpose", "code"),
+    [
+        ("doctor-b", "TREAT", "discovery.not_clinician"),
+        ("admin-b", "TREAT", "discovery.not_clinician"),
+        ("gateway-a", "TREAT", "discovery.not_clinician"),
+        ("gateway-b", "ETREAT", "discovery.wrong_purpose"),
+        ("billing", "TREAT", "discovery.wrong_purpose"),
+    ],
+)
+def test_only_an_own_service_for_treatment_names_a_user(harness, actor, purpose, code):
+    keys = key("billing").public, ENCRYPTION
+    billing = PrincipalEnroll(person("billing"), "service", *keys, ("HPAYMT",))
+    assert harness.submit("admin-b", billing) == OK
+    asked = question(actor=actor, purpose=purpose, user=person("user"))
+    assert harness.submit("gateway-b", asked).code == code
+
+
+def test_a_service_has_its_members_limit_and_its_user_is_logged(harness):
+    def asked(name):
+        return question(name, "gateway-b", user=person("user"))
+
+    assert harness.submit("gateway-b", asked("question")) == OK
+    assert harness.submit("gateway-a", answer("ben")) == OK
+    ((_, logged),) = patient_queries.accesses_of(harness.state, person("ben"), 10)
+    assert (logged.actor, logged.user) == (person("gateway-b"), person("user"))
+    for number in range(49):
+        assert harness.submit("gateway-b", asked(f"question {number}")) == OK
+    assert harness.submit("gateway-b", asked("last")).code == "discovery.too_many"
+    assert harness.submit("gateway-b", question("last")).code == "discovery.too_many"
+
+
+def test_no_service_asks_under_rules_version_2():
+    harness = Harness(Parameters(rules_version=2))
+    assert (
+        harness.submit("gateway-b", question(actor="gateway-b")).code == "discovery.not_clinician"
+    )
+    with pytest.raises(InvalidMessage):
+        harness.submit("gateway-b", question(actor="gateway-b", user=person("user")))
 
 
 def test_f3_a_routine_question_goes_to_one_to_three_named_members(harness):

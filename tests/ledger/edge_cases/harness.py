@@ -223,4 +223,4 @@ def readiness(harness: Harness) -> SignedReadiness:
     """Returns the observer's readiness statement, which `EdgeCaseHarness.signed` signs."""
     public = key(f"{OBSERVER} votes").public
     at_ms = harness.next_block.timestamp_ms
-    return SignedReadiness(Readiness(OBSERVER, public, harness.height, at_ms, 2), UNSIGNED)
+    return SignedReadiness(Readiness(OBSERVER, public, harness.height, at_ms, 3), UNSIGNED)

@@ -913,7 +913,7 @@ def propose_parameters(_: EdgeCaseHarness, run: str) -> Scenario:
 
 def propose_rules(harness: EdgeCaseHarness, run: str) -> Scenario:
     at_ms = harness.timestamp_ms + HOUR_MS
-    yield example("hospital-a-admin", activation(f"rules {run}", 3, at_ms=at_ms))
+    yield example("hospital-a-admin", activation(f"rules {run}", 4, at_ms=at_ms))
 
 
 def propose_suspension(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -947,7 +947,7 @@ def upgrades(harness: EdgeCaseHarness) -> tuple[SignedReadiness, ...]:
     """Returns each validator's statement that it supports version 2 of the rules."""
     return tuple(
         sign_readiness(
-            ready(harness, name, rules=3).readiness, key(votes_of(name)), harness.genesis_hash
+            ready(harness, name, rules=4).readiness, key(votes_of(name)), harness.genesis_hash
         )
         for name in VALIDATORS
     )
@@ -955,7 +955,7 @@ def upgrades(harness: EdgeCaseHarness) -> tuple[SignedReadiness, ...]:
 
 def recount_activation(harness: EdgeCaseHarness, run: str) -> Scenario:
     """Suspends a member that does not vote, after which four votes are enough."""
-    proposal = activation(f"proposal {run}", 3, HOUR_MS)
+    proposal = activation(f"proposal {run}", 4, HOUR_MS)
     absent = suspension(f"absent {run}", LEAVING)
     yield by("hospital-a-admin", proposal, absent)
     for each in (proposal, absent):
@@ -965,12 +965,12 @@ def recount_activation(harness: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def propose_cancellation(harness: EdgeCaseHarness, run: str) -> Scenario:
-    proposal = activation(f"rules {run}", 3, HOUR_MS)
+    proposal = activation(f"rules {run}", 4, HOUR_MS)
     yield by("hospital-a-admin", proposal)
     upgraded = upgrades(harness)
     for name in (*VALIDATORS, OBSERVER):
         yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for", upgraded))
-    yield example("hospital-a-admin", cancellation(f"cancel {run}", 3))
+    yield example("hospital-a-admin", cancellation(f"cancel {run}", 4))
 
 
 def announce_node(harness: EdgeCaseHarness, run: str) -> Scenario:

@@ -57,7 +57,7 @@ class TestParameters:
         assert decide(harness, change("less", actions_max=64), THREE[:2]) == OK
         large = harness.prepared("doctor-a", *many)
         assert len(harness.commit(harness.prepared("admin-w", vote("less")), large).results) == 2
-        assert queries.parameters(harness.state) == Parameters(rules_version=2, actions_max=64)
+        assert queries.parameters(harness.state) == Parameters(rules_version=3, actions_max=64)
         with pytest.raises(InvalidMessage, match=r"transaction\.too_many_actions"):
             execute(harness.state, harness.next_block, [large])
 
@@ -71,11 +71,11 @@ class TestParameters:
         assert decide(harness, change("up", validity_ms_max=7_200_000), THREE) == OK
         assert all(harness.submit(each, vote("terms")).ok for each in THREE)
         assert harness.parameters == Parameters(
-            rules_version=2, term_blocks=5, validity_ms_max=7_200_000
+            rules_version=3, term_blocks=5, validity_ms_max=7_200_000
         )
         assert decide(harness, change("down", validity_ms_max=3_600_000), THREE) == OK
         highest = queries.highest_parameters_in(decoded(harness.state))
-        assert highest == Parameters(rules_version=2, validity_ms_max=7_200_000)
+        assert highest == Parameters(rules_version=3, validity_ms_max=7_200_000)
 
     @pytest.mark.parametrize("name", PARAMETER_RANGES)
     def test_genesis_and_votes_reject_the_same_values(self, harness: Harness, name: str) -> None:
@@ -120,19 +120,19 @@ class TestParameters:
         back = {name: getattr(Parameters(), name) for name in LOWEST}
         assert decide(harness, change("back", **back), THREE) == OK
         assert harness.parameters == Parameters(
-            rules_version=2,
+            rules_version=3,
         )
 
 
 def upgraded(harness: Harness, *members: str) -> list:
-    return [ready(harness, each, rules=3 if each in members else 2) for each in VALIDATORS]
+    return [ready(harness, each, rules=4 if each in members else 3) for each in VALIDATORS]
 
 
 def activate(harness: Harness, after: int = 3) -> int:
-    """Approves rules version 3 and returns its first height."""
+    """Approves rules version 4 and returns its first height."""
     assert (
         decide(
-            harness, activation("three", 3, after * BLOCK_MS), THREE, upgraded(harness, *VALIDATORS)
+            harness, activation("four", 4, after * BLOCK_MS), THREE, upgraded(harness, *VALIDATORS)
         )
         == OK
     )
@@ -153,80 +153,78 @@ def _next_release() -> Iterator[None]:
 
 class TestRules:
     def test_all_validators_must_support_the_version(self, harness: Harness) -> None:
-        assert decide(harness, activation("three", 3), THREE[:2]) == OK
+        assert decide(harness, activation("four", 4), THREE[:2]) == OK
         for shown in ([], upgraded(harness, *VALIDATORS[:2]), upgraded(harness, *VALIDATORS)[:2]):
-            refused = harness.submit("admin-w", vote("three", "for", *shown))
+            refused = harness.submit("admin-w", vote("four", "for", *shown))
             assert refused == Result("rules.not_ready", "actions[0].readiness")
-        assert (
-            harness.submit("admin-w", vote("three", "for", *upgraded(harness, *VALIDATORS))) == OK
-        )
+        assert harness.submit("admin-w", vote("four", "for", *upgraded(harness, *VALIDATORS))) == OK
 
     def test_forced_activation_needs_a_quorum(self, harness: Harness) -> None:
-        forced = activation("three", 3, forced=True)
+        forced = activation("four", 4, forced=True)
         assert (
             decide(harness, forced, THREE, upgraded(harness, "wholesaler")).code
             == "rules.not_ready"
         )
         assert (
-            harness.submit("admin-w", vote("three", "for", *upgraded(harness, *VALIDATORS[:2])))
+            harness.submit("admin-w", vote("four", "for", *upgraded(harness, *VALIDATORS[:2])))
             == OK
         )
 
     def test_versions_are_activated_in_sequence(self, harness: Harness) -> None:
-        assert harness.submit("admin-a", activation("two", 2)).code == "proposal.no_change"
-        assert harness.submit("admin-a", activation("four", 4)).code == "rules.not_next"
+        assert harness.submit("admin-a", activation("three", 3)).code == "proposal.no_change"
+        assert harness.submit("admin-a", activation("five", 5)).code == "rules.not_next"
         activate(harness, 10)
-        assert harness.submit("admin-a", activation("four", 4)).code == "rules.not_next"
+        assert harness.submit("admin-a", activation("five", 5)).code == "rules.not_next"
 
     def test_no_number_of_blocks_shortens_the_grace_period(self, harness: Harness) -> None:
-        week = activation("three", 3, 7 * DAY_MS)
+        week = activation("four", 4, 7 * DAY_MS)
         assert decide(harness, week, THREE, upgraded(harness, *VALIDATORS)) == OK
         due_ms = harness.timestamp_ms + 7 * DAY_MS
         for _ in range(200):
             harness.commit()
         harness.timestamp_ms = due_ms - BLOCK_MS - 1
         harness.commit()
-        assert harness.parameters.rules_version == 2
-        assert harness.submit("admin-a", DEVICE) == OK, "the last block under the old rules"
         assert harness.parameters.rules_version == 3
+        assert harness.submit("admin-a", DEVICE) == OK, "the last block under the old rules"
+        assert harness.parameters.rules_version == 4
         assert queries.latest_activation(decoded(harness.state)).height == harness.height + 1
 
     def test_another_vote_reschedules_an_activation(self, harness: Harness) -> None:
         activate(harness, 90 * DAY_MS // BLOCK_MS)
         at_ms = harness.timestamp_ms + DAY_MS
-        sooner = activation("sooner", 3, 0, at_ms=at_ms)
+        sooner = activation("sooner", 4, 0, at_ms=at_ms)
         assert decide(harness, sooner, THREE, upgraded(harness, *VALIDATORS)) == OK
         harness.timestamp_ms = at_ms - BLOCK_MS
-        assert harness.parameters.rules_version == 2
-        harness.commit()
         assert harness.parameters.rules_version == 3
+        harness.commit()
+        assert harness.parameters.rules_version == 4
 
     def test_another_vote_cancels_an_activation(self, harness: Harness) -> None:
-        assert harness.submit("admin-a", cancellation("early", 3)).code == "rules.not_scheduled"
+        assert harness.submit("admin-a", cancellation("early", 4)).code == "rules.not_scheduled"
         activate(harness, 100)
-        assert harness.submit("admin-a", cancellation("other", 4)).code == "rules.not_scheduled"
-        assert decide(harness, cancellation("stop", 3), THREE) == OK
+        assert harness.submit("admin-a", cancellation("other", 5)).code == "rules.not_scheduled"
+        assert decide(harness, cancellation("stop", 4), THREE) == OK
         harness.pass_time(DAY_MS)
         harness.commit()
-        assert harness.parameters.rules_version == 2
+        assert harness.parameters.rules_version == 3
         assert queries.pending_activation(decoded(harness.state)) is None
 
     def test_activation_time_must_be_in_the_next_90_days(self, harness: Harness) -> None:
         for ahead_ms, code in ((0, "rules.time_passed"), (90 * DAY_MS + 1, "rules.time_too_far")):
-            proposal = activation("three", 3, at_ms=harness.next_block.timestamp_ms + ahead_ms)
+            proposal = activation("four", 4, at_ms=harness.next_block.timestamp_ms + ahead_ms)
             assert harness.submit("admin-a", proposal) == Result(code, "actions[0].subject.at_ms")
-        tomorrow = activation("three", 3, at_ms=harness.timestamp_ms + DAY_MS)
+        tomorrow = activation("four", 4, at_ms=harness.timestamp_ms + DAY_MS)
         assert decide(harness, tomorrow, THREE[:2]) == OK
         harness.pass_time(DAY_MS)
-        late = vote("three", "for", *upgraded(harness, *VALIDATORS))
+        late = vote("four", "for", *upgraded(harness, *VALIDATORS))
         assert harness.submit("admin-w", late).code == "rules.time_passed"
 
     def test_current_software_stops_at_the_activation(self, harness: Harness) -> None:
         first = activate(harness)
         while harness.height + 1 < first:
-            assert harness.parameters.rules_version == 2
+            assert harness.parameters.rules_version == 3
             harness.commit()
-        assert harness.parameters.rules_version == 3
+        assert harness.parameters.rules_version == 4
         with pytest.raises(InvalidMessage, match=r"rules\.unknown_version"):
             harness.prepared("admin-a", DEVICE)
 
@@ -268,5 +266,5 @@ class TestRules:
             == "validator.not_ready"
         )
         assert (
-            harness.submit("admin-w", vote("in", "for", ready(harness, "regulator", rules=3))) == OK
+            harness.submit("admin-w", vote("in", "for", ready(harness, "regulator", rules=4))) == OK
         )

@@ -136,11 +136,11 @@ def test_proposal_opened_after_a_decision_in_the_same_block_stays_open(harness: 
 
 
 def test_cancellation_ends_a_proposal_to_reschedule(harness: Harness) -> None:
-    upgraded = [ready(harness, each, rules=3) for each in ("hospital-a", "hospital-b")]
-    approved = activation("three", 3, PERIOD_MS, forced=True)
+    upgraded = [ready(harness, each, rules=4) for each in ("hospital-a", "hospital-b")]
+    approved = activation("four", 4, PERIOD_MS, forced=True)
     assert decide(harness, approved, FOUNDERS[:3], upgraded) == OK
-    assert harness.submit("admin-a", activation("sooner", 3)) == OK
-    assert decide(harness, cancellation("stop", 3), FOUNDERS[:3]) == OK
+    assert harness.submit("admin-a", activation("sooner", 4)) == OK
+    assert decide(harness, cancellation("stop", 4), FOUNDERS[:3]) == OK
     assert harness.submit("admin-a", vote("sooner")) == OVERTAKEN
 
 

@@ -94,10 +94,10 @@ class Consortium:
     def _readiness(self, proposal: ProposalOpen) -> tuple[SignedReadiness, ...]:
         match proposal.subject:
             case ValidatorAdmit(organization=member):
-                return (build.ready(self.harness, member, rules=3),)
+                return (build.ready(self.harness, member, rules=4),)
             case RulesActivate():
                 validators = queries.validators(self.harness.state).members
-                return tuple(build.ready(self.harness, each, rules=3) for each in validators)
+                return tuple(build.ready(self.harness, each, rules=4) for each in validators)
             case _:
                 return ()
 
@@ -162,6 +162,6 @@ def test_half_of_the_members_cannot_pass_anything(consortium: Consortium) -> Non
         *(each for member in consortium.members() for each in consortium.subjects_about(member)),
         consortium.newcomer(),
         build.change(consortium.name(), term_blocks=77),
-        build.activation(consortium.name(), 3),
+        build.activation(consortium.name(), 4),
     ):
         assert not (half and consortium.attempt(proposal, half)), proposal.subject

@@ -99,7 +99,7 @@ class Membership(RuleBasedStateMachine):
         block = self.harness.next_block
         height, at_ms = block.height - 1 - behind, block.timestamp_ms - late_ms
         return SignedReadiness(
-            Readiness(member, key(name).public, height, at_ms, 2), BLANK_SIGNATURE
+            Readiness(member, key(name).public, height, at_ms, 3), BLANK_SIGNATURE
         )
 
     def submit(self, by: str, action: ProposalOpen | ProposalVote | NodeAnnounce) -> str:

@@ -126,7 +126,7 @@ def test_rejects_a_new_member_whose_owner_id_belongs_to_a_principal(harness: Har
 def test_admitted_members_match_a_genesis_with_all_of_them() -> None:
     first, *others = (card_of(name) for name in ("a", "b", "c", "d"))
     harness = Harness()
-    founded = Genesis("net", START_MS, Parameters(rules_version=2), (first.member,), "a")
+    founded = Genesis("net", START_MS, Parameters(rules_version=3), (first.member,), "a")
     harness.state = DictState(dict(genesis_writes(founded)))
     for count, card in enumerate(others, 1):
         voters = [f"{name} admin" for name in "abc"[:count]]
@@ -277,7 +277,7 @@ def test_card_fingerprint_matches_the_genesis_member() -> None:
 
 def test_with_two_members_both_vote_on_validators() -> None:
     harness, first, second = Harness(), card_of("a"), card_of("b")
-    founded = Genesis("net", START_MS, Parameters(rules_version=2), (first.member,), "a")
+    founded = Genesis("net", START_MS, Parameters(rules_version=3), (first.member,), "a")
     harness.state, both = DictState(dict(genesis_writes(founded))), ("a admin", "b admin")
     assert decide(harness, joining("in", second), both[:1]) == OK
     assert decide(harness, admission("validator", "b"), both, [ready(harness, "b")]) == OK

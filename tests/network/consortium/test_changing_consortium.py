@@ -191,10 +191,10 @@ async def test_a_partial_upgrade_activates_nothing_and_can_be_rolled_back(
         await async_until(is_connected)
         shown = await consortium.run_as(MANUFACTURER, "consortium", "rules", "show")
         highest = {each["member"]: each["rules_version"] for each in shown["nodes"]}
-        assert highest == {A: 3, B: 3, MANUFACTURER: 2, WHOLESALER: 2, NEW: 2}
+        assert highest == {A: 4, B: 4, MANUFACTURER: 3, WHOLESALER: 3, NEW: 3}
 
         opened = await consortium.run_as(
-            B, "consortium", "rules", "activate", 3, version=NEXT_VERSION
+            B, "consortium", "rules", "activate", 4, version=NEXT_VERSION
         )
         consortium.activation = opened["proposal"]
         await consortium.vote(opened, A, B, MANUFACTURER)
@@ -241,7 +241,7 @@ async def test_a_downgraded_node_stops_cleanly_when_new_rules_activate(
     await async_until(lambda: scheduled in consortium.log(WHOLESALER))
     assert scheduled in (await consortium.status(WHOLESALER))["warnings"][0]["cause"]
 
-    now = ("consortium", "rules", "activate", 3, "--after", 0, "--forced")
+    now = ("consortium", "rules", "activate", 4, "--after", 0, "--forced")
     opened = await consortium.run_as(B, *now, version=NEXT_VERSION)
     await consortium.vote(opened, A, B, MANUFACTURER)
     await consortium.wait_for_height((await consortium.status(B))["height"], NEW)
@@ -266,7 +266,7 @@ async def test_a_downgraded_node_stops_cleanly_when_new_rules_activate(
     async with consortium.api(B) as api:
         untyped = Codec(list, name="principal", bytes_max=PRINCIPAL.bytes_max)
         assert (await api.value(PRINCIPAL.key(enrolled.principal), untyped))[-1] == enrolled.ward
-    assert (await consortium.wait_for_agreement(*NODES, NEW))["rules"]["version"] == 3
+    assert (await consortium.wait_for_agreement(*NODES, NEW))["rules"]["version"] == 4
 
 
 async def test_the_first_member_is_removed(consortium: Consortium) -> None:

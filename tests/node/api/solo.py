@@ -152,7 +152,7 @@ class Consortium:
             self._member("wholesaler", (cast.wholesaler,), None),
         )
         parameters = Parameters(
-            rules_version=2, attachment_bytes_max=ATTACHMENT_BYTES_MAX, **TESTNET_PARAMETERS
+            rules_version=3, attachment_bytes_max=ATTACHMENT_BYTES_MAX, **TESTNET_PARAMETERS
         )
         return Genesis("test-chain", START_MS - 1_000, parameters, members, ME)
 
@@ -409,7 +409,7 @@ class Solo:
         if not self.is_ready:
             raise NotReady(cause="the test says so")
         validator = self.consortium.validator
-        word = Readiness(self.me, validator.public, self.status()["height"], 1, 2)
+        word = Readiness(self.me, validator.public, self.status()["height"], 1, 3)
         return (sign_readiness(word, validator, self.genesis.hash),)
 
     def close(self) -> None:

@@ -171,7 +171,7 @@ async def test_receipt_can_start_its_lineage_at_a_checkpoint(
     async with connect(node.runner.url, (wallet.principal, wallet.signing_key)) as api:
         for height in range(3):
             key, builder = SigningKey(bytes([height]) * 32), node.transactions.builder(wallet)
-            readiness = Readiness(ME, key.public, height, solo.clock.now_ms, 2)
+            readiness = Readiness(ME, key.public, height, solo.clock.now_ms, 3)
             ready = sign_readiness(readiness, key, solo.genesis.hash)
             builder.add(announce_action(ready, solo.genesis.hash))
             built = node.transactions.finish(builder)

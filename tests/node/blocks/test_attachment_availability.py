@@ -108,7 +108,7 @@ async def test_block_that_reuses_an_attachment_gets_no_vote(tmp_path: Path) -> N
 
 
 def entry(four: Cluster, raw: bytes) -> Entry:
-    prepared = prepare(raw, Parameters(rules_version=2))
+    prepared = prepare(raw, Parameters(rules_version=3))
     sender = prepared.transaction.sender.rstrip(b".").decode()
     return Entry(prepared, four.administrators[sender].public, "hospital-a", 0.0)
 

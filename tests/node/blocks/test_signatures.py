@@ -225,7 +225,7 @@ class Peers:
     def transaction(self) -> tuple[Record, ...]:
         """Sends a transaction with a co-signature and every action that contains signatures."""
         consensus_key = self.key("a")
-        readiness = Readiness("a", consensus_key.public, 0, self.one.now_ms, 2)
+        readiness = Readiness("a", consensus_key.public, 0, self.one.now_ms, 3)
         ready = [sign_readiness(readiness, consensus_key, self.genesis_hash) for _ in range(3)]
         node, transport = node_entry("a", consensus_key.public), self.key("a", b"t")
         founder = self.key("e", b"a")

@@ -18,7 +18,7 @@ def block(height: int, *ids: bytes) -> FreshBlock:
     signed = SignedTransaction(b"", (), BLANK_SIGNATURE)
     body = Transaction(bytes(16), bytes(16), 0, (), ())
     prepared = [
-        Prepared(b"", signed, body, each, (), Lane.NORMAL, 0, Parameters(rules_version=2))
+        Prepared(b"", signed, body, each, (), Lane.NORMAL, 0, Parameters(rules_version=3))
         for each in ids
     ]
     return FreshBlock(height, height * 1_000, prepared, [OK] * len(ids))

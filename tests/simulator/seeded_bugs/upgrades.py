@@ -137,7 +137,7 @@ def _readiness_unchecked(patch: pytest.MonkeyPatch) -> None:
 
 
 def _any_version_is_ready(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(membership, "_version_needed", lambda *_: 2)
+    patch.setattr(membership, "_version_needed", lambda *_: 3)
 
 
 def _newest_rules(patch: pytest.MonkeyPatch) -> None:

@@ -109,7 +109,7 @@ def test_nodes_without_a_common_wire_version_do_not_connect(
     harness: UpgradeHarness,
 ) -> None:
     simulation = harness.simulation
-    simulation.install("a", SoftwareVersion("0.3.0", 3, 3, 3))
+    simulation.install("a", SoftwareVersion("0.3.0", 4, 3, 3))
     simulation.advance(1)
     assert simulation.network.is_linked("a", "b")
     assert not simulation.network.is_linked("a", "d")

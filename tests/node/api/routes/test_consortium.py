@@ -85,7 +85,7 @@ async def test_unknown_or_malformed_proposal_id(node: Node) -> None:
 async def test_unsigned_readiness_statement_is_rejected_with_a_fix(node: Node) -> None:
     proposal = await opened(node)
     key = node.solo.consortium.validator
-    claimed = Readiness("hospital-a", key.public, 1, node.clock.now_ms, 2)
+    claimed = Readiness("hospital-a", key.public, 1, node.clock.now_ms, 3)
     for network, status, code in (
         (bytes(32), 400, "readiness.wrong_signature"),
         (node.solo.genesis.hash, 422, "readiness.other_member"),
