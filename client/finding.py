@@ -21,10 +21,12 @@ class FoundPatient:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The `hits`, best first. The `missing` members did not answer, and may know the person."""
+    """The `hits`, best first. The `missing` members did not answer, and may know the person.
+    `warnings` say why else the person may not have been found."""
 
     hits: tuple[FoundPatient, ...]
     missing: tuple[str, ...]
+    warnings: tuple[str, ...] = ()
 
 
 async def find_patient(
@@ -38,7 +40,7 @@ async def find_patient(
     body = canonical({"resourceType": "Parameters", "parameter": parameters})
     headers = {"Content-Type": "application/fhir+json", "Purpose-Of-Use": purpose}
     request = Request("POST", "/fhir/R4/Patient/$match", {}, body, headers, once=True)
-    hits, missing = [], []
+    hits, missing, warnings = [], [], []
     for entry in (await transport.call(request)).document().get("entry", ()):
         found, search = entry["resource"], entry["search"]
         if search["mode"] == "match":
@@ -47,5 +49,8 @@ async def find_patient(
             hits.append(FoundPatient(bytes.fromhex(found["id"]), member, grade))
         else:
             for issue in found["issue"]:
-                missing.append(issue["extension"][0]["valueIdentifier"]["value"])
-    return Found(tuple(hits), tuple(missing))
+                if "extension" in issue:
+                    missing.append(issue["extension"][0]["valueIdentifier"]["value"])
+                else:
+                    warnings.append(issue["details"]["text"])
+    return Found(tuple(hits), tuple(missing), tuple(warnings))

@@ -41,14 +41,14 @@ async def activate(session: Session, patient: bytes, expected: str | None) -> No
 @patient.command()
 @click.argument("file", type=EXISTING_FILE)
 @click.option("--at", "members", multiple=True, metavar="MEMBER", help="A hospital to ask.")
-@click.option("--emergency", is_flag=True, help="Ask in an emergency: without --at, all hospitals.")
+@click.option("--emergency", is_flag=True, help="Ask in an emergency.")
 @personal_command
 async def find(session: Session, *, file: Path, members: tuple[str, ...], emergency: bool) -> None:
     """Ask other hospitals whether they know a person, as a clinician.
 
-    FILE is a FHIR Patient with a birth date, and a full name or an identifier. Outside an
-    emergency, repeat --at for one to three hospitals. They learn the name, and the patients who are
-    found see that you asked. A hit permits nothing.
+    FILE is a FHIR Patient with a birth date, and a full name or an identifier. Without --at, all
+    other hospitals are asked. Outside an emergency, these can be at most three. They learn the
+    names, and the patients who are found see that you asked. A hit permits nothing.
     """
     raw = read_bounded(file, DOCUMENT_BYTES_MAX)
     found = await session.api.find_patient(raw, "ETREAT" if emergency else "TREAT", members)
@@ -59,7 +59,9 @@ async def find(session: Session, *, file: Path, members: tuple[str, ...], emerge
     rows = [(hit["member"], hit["patient"], hit["grade"]) for hit in hits]
     rows += [(member, "-", "no answer: it may know this person") for member in found.missing]
     text = table(("hospital", "patient", "match"), rows, empty="no asked hospital has a match")
-    print_document({"hits": hits, "missing": list(found.missing)}, text)
+    text += "".join(f"\nwarning: {warning}" for warning in found.warnings)
+    document = {"hits": hits, "missing": list(found.missing), "warnings": list(found.warnings)}
+    print_document(document, text)
 
 
 @patient.command()

@@ -21,7 +21,8 @@ class DiscoveryMembers(Record, frozen=True):
 
 class ListedQuestion(Record, frozen=True):
     """A question that `clinician` asked `members`, without whom it was about. `missing` lists the
-    members that have not answered, and `hits` counts the patients that the others named."""
+    members that have not answered, and `hits` counts the patients that the others named.
+    If a service asked, `clinician` is that service, and `user` stands for its user."""
 
     id: ItemId
     asked_ms: Milliseconds
@@ -31,3 +32,4 @@ class ListedQuestion(Record, frozen=True):
     members: tuple[MemberId, ...]
     missing: tuple[MemberId, ...]
     hits: Unsigned
+    user: PrincipalId | None = None

@@ -57,7 +57,16 @@ Severity = Literal["error", "information", "warning"]
 
 CAUSES_URI: Final = "urn:medlock:incomplete"
 """The code system of the second coding in the `details` of the warning `search.incomplete`."""
-Cause = Literal["unchecked", "unavailable", "linked-id", "other-authors", "ended-plans"]
+Cause = Literal[
+    "unchecked",
+    "unavailable",
+    "linked-id",
+    "other-patient",
+    "unidentified",
+    "other-authors",
+    "ended-plans",
+    "left-out",
+]
 """Why a result may be incomplete. docs/fhir-incomplete.md explains each code."""
 
 _CONFLICTS: Final = frozenset(
@@ -119,6 +128,8 @@ class Issue:
     """The members that the issue is about, each as an extension's name and the member's ID."""
     inbox_entries: tuple[bytes, ...] = ()
     """The IDs of the inbox's entries that the issue is about."""
+    other_patients: tuple[bytes, ...] = ()
+    """The pseudonyms under which the person may have other records."""
     cause: Cause | None = None
 
     def document(self) -> dict[str, Value]:
@@ -137,6 +148,10 @@ class Issue:
         extensions += [
             {"url": f"{EXTENSION}inbox-entry", "valueString": entry.hex()}
             for entry in self.inbox_entries
+        ]
+        extensions += [
+            {"url": f"{EXTENSION}other-patient", "valueString": patient.hex()}
+            for patient in self.other_patients
         ]
         if extensions:
             issue["extension"] = extensions

@@ -4,7 +4,7 @@ Rows are encrypted before they reach the database and are looked up by keyed has
 """
 
 from collections.abc import Iterator
-from itertools import groupby
+from itertools import groupby, product
 from typing import Final
 
 from chain.codec import Codec
@@ -31,6 +31,9 @@ _NUMBER: Final = 0
 _SIMILARITY: Final = 1
 _CORRECTED: Final = 2
 _RETIRED: Final = 3
+_BORN: Final = 4
+_OTHERS_SIMILARITY: Final = 5
+"""The only kind of term for a Patient that another author wrote."""
 CORRECTIONS_MAX: Final = 1_024
 """The maximum number of changes of personal details remembered per Patient record. The oldest are
 dropped."""
@@ -59,6 +62,22 @@ class PatientEntry(Redacted, frozen=True):
 
 
 _ENTRY: Final = Codec[PatientEntry](PatientEntry, name="person", bytes_max=16 << 20)
+
+
+def _terms_of(entry: PatientEntry) -> Iterator[tuple[int, str]]:
+    """Yields the kind and text of each term by which `entry` is found. If these change, increment
+    the search index's version, because its rebuild stores every Patient again."""
+    person = entry.person
+    if not entry.is_ours:
+        yield from ((_OTHERS_SIMILARITY, key) for key in person.similarity_keys())
+        return
+    yield from ((_NUMBER, number) for number in person.numbers)
+    yield from ((_RETIRED, number) for number in person.former)
+    yield from ((_SIMILARITY, key) for key in person.similarity_keys())
+    if person.birth_date:
+        yield _BORN, person.birth_date
+    if entry.corrections:
+        yield _CORRECTED, ""
 
 
 class Persons:
@@ -106,13 +125,8 @@ class Persons:
             sealed = self._keys.seal(_ENTRY.encode(entry), "person", tag)
             row = (tag, self._tag(owner), self._tag(owner, category), sealed)
             rows.run("INSERT INTO person (tag, owner, category, sealed) VALUES (?, ?, ?, ?)", row)
-            if entry.is_ours:
-                terms = {(_NUMBER, self._term(number), tag) for number in person.numbers}
-                terms |= {(_RETIRED, self._term(number), tag) for number in person.former}
-                terms |= {(_SIMILARITY, self._term(key), tag) for key in person.similarity_keys()}
-                if corrections:
-                    terms.add((_CORRECTED, self._term(""), tag))
-                rows.many("INSERT INTO person_term (kind, term, tag) VALUES (?, ?, ?)", terms)
+            terms = {(kind, self._term(text), tag) for kind, text in _terms_of(entry)}
+            rows.many("INSERT INTO person_term (kind, term, tag) VALUES (?, ?, ?)", terms)
 
     def entry(self, record: bytes) -> PatientEntry | None:
         """Returns the stored demographics of a Patient record by any author, or None."""
@@ -150,6 +164,35 @@ class Persons:
         birth date as `person`."""
         found = (self._with_term(_SIMILARITY, key) for key in person.similarity_keys())
         return {owner_of(entry.record) for entries in found for entry in entries}
+
+    def patients_born(self, birth_date: str) -> list[PatientEntry]:
+        """Returns this organization's Patient records with this birth date."""
+        return self._with_term(_BORN, birth_date)
+
+    def others_like(self, owner: bytes) -> list[tuple[PatientEntry, PatientEntry]]:
+        """Pairs each of this organization's Patient records for `owner` with those of other authors
+        that have the same family name and birth date."""
+        # The `+ 0` keeps the planner from reading every term of that kind.
+        others = self._entries(
+            "SELECT DISTINCT p.tag, p.sealed FROM person own "
+            "CROSS JOIN person_term ours CROSS JOIN person_term theirs CROSS JOIN person p "
+            "WHERE own.owner = ? AND ours.tag = own.tag AND ours.kind + 0 = ? "
+            "AND theirs.kind = ? AND theirs.term = ours.term AND p.tag = theirs.tag",
+            self._tag(owner),
+            _SIMILARITY,
+            _OTHERS_SIMILARITY,
+        )
+        if not others:
+            return []
+        return [
+            (own, other)
+            for own, other in product(self._own_entries(owner), others)
+            if set(own.person.similarity_keys()).intersection(other.person.similarity_keys())
+        ]
+
+    def others_of(self, owner: bytes) -> list[PatientEntry]:
+        """Returns the Patient records for `owner` that other authors wrote."""
+        return [entry for entry in self._entries_of(owner) if not entry.is_ours]
 
     def corrections(self, owner: bytes | None) -> list[Correction]:
         """Returns the changes of personal details in this organization's Patient records for
@@ -189,8 +232,11 @@ class Persons:
             yield term, [self._decrypt(tag, sealed) for _, tag, sealed in group]
 
     def _own_entries(self, owner: bytes) -> list[PatientEntry]:
+        return [entry for entry in self._entries_of(owner) if entry.is_ours]
+
+    def _entries_of(self, owner: bytes) -> list[PatientEntry]:
         found = self._entries("SELECT tag, sealed FROM person WHERE owner = ?", self._tag(owner))
-        return [entry for entry in found if entry.is_ours and owner_of(entry.record) == owner]
+        return [entry for entry in found if owner_of(entry.record) == owner]
 
     def _entries(self, sql: str, *arguments: bytes | int) -> list[PatientEntry]:
         with self._database.reading() as rows:

@@ -8,7 +8,7 @@ from chain.errors import Rejected
 from client.fhir_json import Number, Value
 from gateway.fhir.names import Member, Resource, reference_to
 from gateway.fhir.outcome import FhirProblem, Issue, incomplete, outcome, problem
-from gateway.fhir.questions import question_of
+from gateway.fhir.questions import IDENTIFIERS_MAX, QUESTION_NAMES_MAX, question_of
 from gateway.fhir.search.query import PARAMETERS_MAX
 from gateway.http.fhir.context import RequestContext, as_resource
 from gateway.http.fhir.reads import unknown_parameter
@@ -17,7 +17,7 @@ from gateway.repository.resources import url_of
 from ledger import queries
 from ledger.access.discovery import check_asker
 from ledger.codes import explanation_of
-from ledger.schema.discovery import Hit, QuestionEntry
+from ledger.schema.discovery import SERVICES_ASK_FROM, Hit, QuestionEntry
 
 _MATCH_GRADE: Final = "http://hl7.org/fhir/StructureDefinition/match-grade"
 _SCORES: Final = {"certain": "1", "probable": "0.8", "possible": "0.5"}
@@ -35,22 +35,35 @@ class _Parameters:
 async def match(context: RequestContext) -> Resource:
     """Handles `POST Patient/$match`."""
     chain, asker = context.store.chain, context.caller.requester
+    has_new_rules = queries.parameters(chain.state).rules_version >= SERVICES_ASK_FROM
+    if context.caller.is_service and not has_new_rules:
+        raise _not_activated()
     try:
         with chain.snapshot() as state:
-            check_asker(state, chain.member, asker.principal, asker.purpose)
+            check_asker(state, chain.member, asker.principal, asker.purpose, asker.user)
     except Rejected as error:
         raise _refusal(403, error) from None
     if context.query:
         raise unknown_parameter()
     sent = await context.body(_parameters)
-    question = await context.in_thread(partial(question_of, sent.resource, chain.next_block_ms()))
+    # Until the new rules are active, a member may run 0.1.0rc2, which rejects a second name.
+    names_max = QUESTION_NAMES_MAX if has_new_rules else 1
+    read = partial(question_of, sent.resource, chain.next_block_ms(), names_max)
+    question = await context.in_thread(read)
     try:
         answered = await ask(chain, asker, question, sent.members)
     except Rejected as error:
         if error.code in _USED_UP:
             raise _refusal(429, error) from None
         raise
-    return _bundle(context, answered, sent)
+    left_out = [_left_out(names_max)] if question.is_cut else []
+    return _bundle(context, answered, sent, left_out)
+
+
+def _not_activated() -> FhirProblem:
+    text = f"a service can ask only once the members activate rules version {SERVICES_ASK_FROM}"
+    fix = "ask as a clinician, or have the members vote for it (medlock consortium rules activate)"
+    return problem(403, "match.rules_not_active", text, "http.request", fix=fix)
 
 
 def _refusal(status: int, error: Rejected) -> FhirProblem:
@@ -59,7 +72,10 @@ def _refusal(status: int, error: Rejected) -> FhirProblem:
 
 
 def _parameters(body: Value) -> _Parameters:
-    listed = as_resource(body, "Parameters").get("parameter", [])
+    posted = as_resource(body, "Parameters", "Patient")
+    if posted["resourceType"] == "Patient":  # IHE PDQm allows this.
+        return _Parameters(posted)
+    listed = posted.get("parameter", [])
     if not isinstance(listed, list) or len(listed) > PARAMETERS_MAX:
         raise _wrong_parameter("Parameters.parameter")
     sent = _Parameters()
@@ -87,18 +103,20 @@ def _wrong_parameter(expression: str) -> FhirProblem:
     return problem(400, "fhir.wrong_parameter", text, expression, code="structure")
 
 
-def _bundle(context: RequestContext, answered: QuestionEntry, sent: _Parameters) -> Resource:
+def _bundle(
+    context: RequestContext, answered: QuestionEntry, sent: _Parameters, left_out: list[Issue]
+) -> Resource:
     hits = [(answer.member, hit) for answer in answered.answers for hit in answer.hits]
     if sent.only_certain:
         hits = [(member, hit) for member, hit in hits if hit.grade == "certain"]
     hits.sort(key=lambda found: (-float(_SCORES[found[1].grade]), found[0]))
     entries = [_entry(context, member, hit) for member, hit in hits[: sent.count]]
     bundle: Resource = {"resourceType": "Bundle", "type": "searchset"}
-    if answered.missing:
-        # There is no total, because clients would take 0 for "not found".
-        warnings = outcome(map(_no_answer, answered.missing))
-        entries.append({"resource": warnings, "search": {"mode": "outcome"}})
-    else:
+    warnings = [*map(_no_answer, answered.missing), *left_out]
+    if warnings:
+        entries.append({"resource": outcome(warnings), "search": {"mode": "outcome"}})
+    # Clients would take a total of 0 for "not found".
+    if not answered.missing and (hits or not left_out):
         bundle["total"] = Number(str(len(hits)))
     if entries:
         bundle["entry"] = entries
@@ -119,6 +137,14 @@ def _entry(context: RequestContext, member: str, hit: Hit) -> Value:
         "score": Number(_SCORES[hit.grade]),
     }
     return {"fullUrl": url_of(context.caller.base, patient), "resource": patient, "search": search}
+
+
+def _left_out(names_max: int) -> Issue:
+    text = (
+        f"only the first {names_max} name(s) and {IDENTIFIERS_MAX} identifiers were asked for, so "
+        "a hospital may know this person by another"
+    )
+    return incomplete("left-out", text, "ask again with the others", "Patient")
 
 
 def _no_answer(member: str) -> Issue:

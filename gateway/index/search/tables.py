@@ -29,7 +29,7 @@ CURSOR: Final = "records"
 CURSORS: Final = (CURSOR, FIRST_LIVE)
 SCHEMA: Final = Derived(
     "search",
-    14,  # Increment this whenever the rules that extract search values from resources change.
+    15,  # Increment this whenever the rules that extract search values from resources change.
     (
         # `has` is one digit per search parameter of the type. It is NULL if the record is not
         # searchable: deleted, amended since it was indexed, or not a FHIR resource.

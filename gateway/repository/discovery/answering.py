@@ -6,7 +6,7 @@ no answer, which the clinician sees as a missing member.
 
 import asyncio
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final
 
@@ -18,9 +18,9 @@ from gateway.core.chain import NoQuorum
 from gateway.core.contents import Contents
 from gateway.core.errors import ReadError
 from gateway.core.follower import FollowedBlock
-from gateway.fhir.demographics import Demographics
+from gateway.fhir.grades import Described, grade, shares_a_name
 from gateway.fhir.outcome import FhirProblem
-from gateway.fhir.questions import grade, question_of
+from gateway.fhir.questions import question_of
 from gateway.repository.discovery.earlier_patients import add_missing_copies
 from gateway.repository.store import ResourceStore
 from ledger.access.decision import is_restricted
@@ -96,7 +96,7 @@ class Answerer:
         chain, at_ms = self._chain, self._chain.next_block_ms()
         raw = contents.raw(asked.note)
         text = open_note(raw, chain.network.chain_id, asked.question, chain.wallet.keyring())
-        sought = question_of(parse(text.encode()), at_ms).person
+        sought = question_of(parse(text.encode()), at_ms).sought
         with chain.snapshot() as state:
             if (question := self._awaiting(state, asked)) is None:
                 return None
@@ -110,14 +110,18 @@ class Answerer:
             return None
         return tuple(Hit(patient, grades[patient]) for patient in sorted(grades))
 
-    def _candidates(self, state: DecodedState, sought: Demographics) -> set[bytes]:
-        persons = self._store.persons
-        owners = persons.patients_like(sought)
-        for number in self._store.known_patients.numbers(sought):
+    def _candidates(self, state: DecodedState, sought: Sequence[Described]) -> set[bytes]:
+        persons, person = self._store.persons, sought[0].person
+        owners = {
+            owner_of(entry.record)
+            for entry in persons.patients_born(person.birth_date)
+            if any(shares_a_name(name.person, entry.person) for name in sought)
+        }
+        for number in self._store.known_patients.numbers(person):
             owners.update(owner_of(record) for record, _ in persons.patients_with_number(number))
         return {survivor(state, owner) for owner in owners}
 
-    def _details_if_treated(self, state: DecodedState, patient: bytes) -> list[Demographics]:
+    def _details_if_treated(self, state: DecodedState, patient: bytes) -> list[Described]:
         """Returns the hospital's unrestricted Patients under `patient` and the IDs merged with it.
         Without an unrestricted visit there are none, because a hit would reveal restricted care."""
         ids = person_of(state, patient).merged(patient)
@@ -125,8 +129,12 @@ class Answerer:
         if all(is_restricted(state, visit) for visit in visits):
             return []
         return [
-            person
+            Described(person, self._written_families(record))
             for owner in ids
             for record, person in self._store.persons.patients_of(owner)
             if not is_restricted(state, record)
         ]
+
+    def _written_families(self, record: bytes) -> tuple[str, ...]:
+        entry = self._store.record_index.entries([record]).get(record)
+        return () if entry is None else entry.strings.get("family", ())

@@ -16,6 +16,7 @@ from ledger import queries
 from ledger.access.hiding import members_on
 from ledger.schema.discovery import (
     ASKED_MAX,
+    ASKED_ROUTINELY_MAX,
     QUESTION,
     QUESTION_OPEN,
     DiscoveryAsk,
@@ -35,7 +36,7 @@ CLOSE_S: Final = 2.0
 async def ask(
     chain: Chain, asker: Requester, question: Question, named: Collection[str]
 ) -> QuestionEntry:
-    """Asks the `named` members, or in an emergency all, and returns the entry with their answers.
+    """Asks the `named` members, or else all others, and returns the entry with their answers.
     Raises `FhirProblem` or `Rejected` if nobody was asked, and `Busy` or `NoQuorum`."""
     builder = chain.builder()
     question_id = builder.new_id()
@@ -44,7 +45,8 @@ async def ask(
         members = _members_to_ask(chain, asker, named)
         asked = [member for member in queries.organizations(chain.state) if member.id in members]
         note = builder.note(question.text, question_id, tuple(map(organization_recipient, asked)))
-        builder.add(DiscoveryAsk(question_id, asker.principal, asker.purpose, members, note))
+        actor, purpose = asker.principal, asker.purpose
+        builder.add(DiscoveryAsk(question_id, actor, purpose, members, note, asker.user))
 
     await chain.in_thread(seal)
     committed = await chain.commit(builder)
@@ -62,8 +64,11 @@ def _members_to_ask(chain: Chain, asker: Requester, named: Collection[str]) -> t
     others = set(members_on(chain.state)) - {chain.member}
     if not others.issuperset(named):
         raise _wrong_members("a named member is unknown, suspended or off, or is the asker itself")
-    if not named and asker.purpose == "TREAT":
-        raise _wrong_members("outside an emergency, a question must name one to three members")
+    if not named and asker.purpose == "TREAT" and len(others) > ASKED_ROUTINELY_MAX:
+        raise _wrong_members(
+            "more than three other members take part, so outside an emergency a question must "
+            "name one to three of them in the parameter member"
+        )
     members = tuple(sorted(set(named) or others))
     if not members:
         raise _wrong_members("no other member has turned on finding patients")

@@ -91,4 +91,5 @@ def _listed(state: EntryReader, question: bytes) -> ListedQuestion:
         members=entry.members,
         missing=entry.missing,
         hits=sum(len(answer.hits) for answer in entry.answers),
+        user=entry.user,
     )

@@ -4,6 +4,7 @@ import asyncio
 import json
 
 import pytest
+from fhirpy import AsyncFHIRClient
 
 from chain.errors import Rejected
 from chain.genesis import Parameters
@@ -169,7 +170,7 @@ async def test_f3_routine_care_asks_only_the_named_members(harness):
     await turn(harness, C, on=True)
     assert (await match(harness)).document == NOBODY
     assert [question.members for question in questions(harness).values()] == [(A,)]
-    for members in ((), (B,), ("wholesaler",), ("no such member",), (A, C, "d", "e")):
+    for members in ((B,), ("wholesaler",), ("no such member",), (A, C, "d", "e")):
         assert (await match(harness, members=members)).status == 422
     assert len(questions(harness)) == 1
 
@@ -351,6 +352,80 @@ async def test_other_parameters_are_refused(harness):
         reply = await match(harness, more=[parameter])
         assert (reply.status, reply.reason) == (400, "fhir.wrong_parameter"), parameter
     assert (await harness.b.post("/Patient/$match", {"resourceType": "Parameters"})).status == 422
-    assert (await harness.b.post("/Patient/$match", ANNA)).status == 400
+    assert (await harness.b.post("/Patient/$match", {"resourceType": "Basic"})).status == 400
     assert (await harness.b.post("/Patient/$match?count=1", {})).status == 400
     assert not questions(harness)
+
+
+def called(*names):
+    return {"name": [{"given": [given], "family": family} for given, family in names]}
+
+
+async def test_near_misses_are_possible_and_a_hidden_patient_stays_hidden(harness):
+    cole = await admit(harness, **called(("Katherine", "Cole Soto")))
+    number = {"identifier": patient("Berg")["identifier"]}
+    near = [
+        ANNA | called(("Catherine", "Cole Soto")),
+        ANNA | called(("Cole Soto", "Katherine")),
+        ANNA | called(("Katherine", "Cole")),
+        ANNA | called(("Katherine", "Young")) | number,
+    ]
+    headers = {"Medlock-User": "Registration"}
+    for resource in near:
+        reply = await harness.b.post("/Patient/$match", resource, headers=headers, who="service")
+        assert hits(reply) == {cole: "possible"}
+    assert (await match(harness, ANNA | called(("Katherine", "Soto Ruiz")))).document == NOBODY
+    await harness.submit(harness.wallet(cole), DiscoverySet(cole, False))
+    assert (await match(harness, near[0])).document == NOBODY
+
+
+async def test_a_client_that_knows_only_fhir_asks_through_a_service(harness):
+    anna = await admit(harness)
+    client = AsyncFHIRClient(
+        f"{harness.b.runner.url}/fhir/R4",
+        authorization=f"Bearer {await harness.b.token('service')}",
+        extra_headers={"Medlock-User": "Dr. Ito"},
+    )
+    resource = ANNA | called(("Anna", "Holm"), ("Anna", "Berg"))
+    body = {"resourceType": "Parameters", "parameter": [{"name": "resource", "resource": resource}]}
+    (entry,) = (await client.execute("Patient/$match", "post", body))["entry"]
+    assert (entry["resource"]["id"], entry["search"]["score"]) == (anna.hex(), 0.8)
+    ((_, access),) = patient_queries.accesses_of(harness.solo.store.state, anna, 10)
+    assert harness.b.gateway.resources.users.name_of(access.actor, access.user) == "Dr. Ito"
+
+
+async def test_names_that_were_left_out_are_no_confident_nobody(harness):
+    anna = await admit(harness)
+    others = [("Anna", f"Holm{number}") for number in range(49)]
+    first = await match(harness, ANNA | called(("Anna", "Berg"), *others))
+    last = await match(harness, ANNA | called(*others, ("Anna", "Berg")))
+    assert (hits(first), hits(last), "total" in last.document) == ({anna: "probable"}, {}, False)
+    for reply in (first, last):
+        (issue,) = reply.document["entry"][-1]["resource"]["issue"]
+        assert issue["details"]["coding"][1]["code"] == "left-out"
+
+
+async def test_without_members_at_most_three_are_asked_routinely(tmp_path):
+    class FiveHospitals(Hospitals):
+        names = (A, B, C, "wholesaler", "manufacturer")
+        roles = {}  # noqa: RUF012
+
+    async with served(FiveHospitals(Parameters(discoveries_max=30)), tmp_path) as harness:
+        for member in FiveHospitals.names:
+            await turn(harness, member, on=True)
+        reply = await match(harness, members=())
+        assert (reply.status, reply.reason) == (422, "match.members")
+
+
+async def test_before_the_vote_a_service_is_told_and_one_name_is_sent(tmp_path):
+    hospitals = Hospitals(Parameters(rules_version=2, discoveries_max=30))
+    async with served(hospitals, tmp_path) as harness:
+        for member in (A, B):
+            await turn(harness, member, on=True)
+        anna = await admit(harness)
+        headers = {"Medlock-User": "Dr. Ito"}
+        reply = await harness.b.post("/Patient/$match", ANNA, headers=headers, who="service")
+        assert (reply.status, reply.reason) == (403, "match.rules_not_active")
+        both = [("Anna", "Berg"), ("Anna", "Holm")]
+        assert hits(await match(harness, ANNA | called(*both))) == {anna: "probable"}
+        assert hits(await match(harness, ANNA | called(*both[::-1]))) == {}

@@ -5,8 +5,9 @@ import json
 import pytest
 
 from gateway.fhir.demographics import demographics_of
+from gateway.fhir.grades import Described, grade, shares_a_name
 from gateway.fhir.outcome import FhirProblem
-from gateway.fhir.questions import grade, question_of
+from gateway.fhir.questions import question_of
 
 NOW_MS = 1_700_000_000_000
 TRUSTED, POLICY = "urn:national", "urn:policy"
@@ -33,16 +34,20 @@ def named(*names):
     return person() | {"name": [{"family": "Berg", "given": given} for given in names]}
 
 
+def described(record):
+    families = [name["family"] for name in record.get("name", ()) if "family" in name]
+    return Described(demographics_of(record, NOW_MS), tuple(families))
+
+
 def graded(asked, *people):
     """Returns the grade of each of `people`, who are a Patient or a list of merged Patients."""
     known = {
         bytes([number]): [
-            demographics_of(record, NOW_MS)
-            for record in (records if isinstance(records, list) else [records])
+            described(record) for record in (records if isinstance(records, list) else [records])
         ]
         for number, records in enumerate(people)
     }
-    hits = grade(question_of(asked, NOW_MS).person, known, {TRUSTED})
+    hits = grade(question_of(asked, NOW_MS).sought, known, {TRUSTED})
     return None if hits is None else [hits.get(patient) for patient in known]
 
 
@@ -55,7 +60,7 @@ ONE_PERSON = {
     "F6 another birth date": (person(born="1980-05-18", national="1"), NUMBERED, None),
     "F6 only the year is known": (NUMBERED, person(born="1980", national="1"), None),
     "F6 no birth date is known": (NUMBERED, person(born="", national="1"), None),
-    "F6 another family name": (person("Anna/Holm", national="1"), NUMBERED, None),
+    "F6 another family name": (person("Anna/Holm", national="1"), NUMBERED, "possible"),
     "F6 another sex": (person(sex="male", national="1"), NUMBERED, None),
     "F6 her twin's number": (person("Lena/Berg", national="1"), NUMBERED, None),
     "F6 an untrusted number": (person("", policy="1"), person(policy="1"), None),
@@ -126,7 +131,41 @@ def test_grade_of_one_person(asked, known, expected):
 
 
 POSSIBLE = "possible"
+NEAR = {
+    "a letter of the given name": ("Catherine/Cole", "Katherine/Cole", POSSIBLE),
+    "a letter of each name": ("Catherine/Kole", "Katherine/Cole", POSSIBLE),
+    "two letters swapped": ("Kathreine/Cole", "Katherine/Cole", POSSIBLE),
+    "a letter missing": ("Katherin/Cole", "Katherine Ann/Cole", POSSIBLE),
+    "two edits": ("Cathrine/Cole", "Katherine/Cole", None),
+    "a short given name": ("Tim/Cole", "Tom/Cole", None),
+    "a short family name": ("Katherine/Lee", "Katherine/Leed", None),
+    "swapped": ("Cole/Katherine", "Katherine/Cole", POSSIBLE),
+    "swapped and mistyped": ("Cole/Catherine", "Katherine/Cole", POSSIBLE),
+    "one of two family names": ("Katherine/Cole", "Katherine/Cole Soto", POSSIBLE),
+    "one of two with a hyphen": ("Katherine/Soto", "Katherine/Cole-Soto", POSSIBLE),
+    "a suffix": ("Katherine/Cole Jr.", "Katherine/Cole", POSSIBLE),
+    "one word of each": ("Katherine/Cole Ruiz", "Katherine/Cole Soto", None),
+    "the start of a word": ("Katherine/Cole", "Katherine/Coleman", None),
+    "a word and a typing error": ("Catherine/Cole", "Katherine/Cole Soto", None),
+    "a twin": ("Caroline/Cole", "Katherine/Cole", None),
+    "a twin's further name": ("Catherine Ida/Cole", "Katherine Eva/Cole", None),
+}
+
+
+@pytest.mark.parametrize(("asked", "known", "expected"), NEAR.values(), ids=NEAR)
+def test_a_near_miss_is_possible_unless_something_else_differs(asked, known, expected):
+    assert graded(person(asked), person(known)) == [expected]
+    assert not expected or shares_a_name(*(described(person(it)).person for it in (asked, known)))
+    for other in ({"sex": "male"}, {"born": "1980-05-18"}, {"policy": "2"}):
+        assert graded(person(asked, policy="1"), person(known, **other)) == [None]
+
+
+MAIDEN = {"name": [{"family": "Holm", "given": ["Anna"]}, {"use": "maiden", "family": "Berg"}]}
 SEVERAL = {
+    "a maiden name": (ANNA | MAIDEN, [ANNA], ["probable"]),
+    "a near miss beside a hit": (ANNA, [person("Hanna/Berg"), ANNA], [None, "probable"]),
+    "five near misses get no answer": (ANNA, 5 * [person("Hanna/Berg")], None),
+    "an untrusted number": (person("Anna/Holm", policy="1"), [person(policy="1")], [None]),
     "F9 a certain hit is alone": (NUMBERED, [ANNA, NUMBERED], [None, "certain"]),
     "F9 even among many": (NUMBERED, [*5 * [ANNA], NUMBERED], [*5 * [None], "certain"]),
     "F9 two certain hits": (NUMBERED, [NUMBERED, NUMBERED, ANNA], 3 * [POSSIBLE]),
@@ -163,6 +202,7 @@ def test_grades_of_similar_people(asked, people, expected):
     assert graded(asked, *people) == expected
 
 
+FORMER = {"system": TRUSTED, "value": "1", "use": "old"}
 UNUSABLE = {
     "no birth date": person(born=""),
     "a month": person(born="1980-05"),
@@ -171,10 +211,8 @@ UNUSABLE = {
     "no given name": person("/Berg"),
     "no family name": person("Anna/"),
     "a name without letters": person("-/Berg"),
-    "two names": ANNA | {"name": 2 * ANNA["name"]},
-    "five identifiers": person(a="1", b="1", c="1", d="1", e="1"),
-    "no system": ANNA | {"identifier": [{"value": "1"}]},
-    "a former number": ANNA | {"identifier": [{"system": TRUSTED, "value": "1", "use": "old"}]},
+    "no system": person("") | {"identifier": [{"value": "1"}]},
+    "a former number": person("") | {"identifier": [FORMER]},
     "too many given names": person(" ".join("abcdefghijklmnopq") + "/Berg"),
     "too long": person("Anna/" + 5_000 * "x"),
     "invalid": ANNA | {"name": "Anna Berg"},
@@ -196,3 +234,20 @@ def test_other_hospitals_get_only_what_they_compare():
     resource["name"] = [NUMBERED["name"][0] | {"prefix": ["Dr."]}]
     resource["identifier"] = [NUMBERED["identifier"][0] | {"assigner": {"display": "Clinic"}}]
     assert json.loads(question_of(resource, NOW_MS).text) == NUMBERED
+
+
+@pytest.mark.parametrize("names_max", [1, 4])
+def test_a_long_question_keeps_its_first_usable_names_and_identifiers(names_max):
+    names = [{"family": f"Berg{number}", "given": ["Anna"]} for number in range(50)]
+    numbers = person(a="1", b="1", c="1", d="1", e="1")["identifier"]
+    unusable = {"name": [{"text": "Anna"}, names[0]], "identifier": [FORMER, {"value": "1"}]}
+    resource = ANNA | {
+        "name": [*unusable["name"], *names],
+        "identifier": [*unusable["identifier"], *numbers],
+    }
+    question = question_of(resource, NOW_MS, names_max)
+    sent = json.loads(question.text)
+    assert (sent["name"], sent["identifier"]) == (names[:names_max], numbers[:4])
+    assert question.is_cut
+    assert not question_of(sent, NOW_MS, names_max).is_cut
+    assert not question_of(ANNA | unusable, NOW_MS, names_max).is_cut
