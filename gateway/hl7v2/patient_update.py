@@ -36,6 +36,12 @@ FORMER_DETAILS: Final = Problem(
     "the sending system",
     "PID",
 )
+CONFIRMED_DETAILS: Final = Problem(
+    FORMER_DETAILS.code,
+    "the message was filed, because staff have confirmed its patient before, but the Patient has "
+    "other details; update them in the sending system",
+    "PID",
+)
 DETAILS_CHANGED: Final = Problem(
     "hl7v2.details_changed",
     "the message has another given name or birth date than the Patient had; compare the Patient's "
@@ -206,6 +212,8 @@ def _tolerated(
     stated = details(arrival.person.patient.resource)
     if store.known_patients.fits_another(owner_of(known.record), stated):
         raise another_person(differing)
+    if _was_confirmed(store, arrival, known, stated):
+        return CONFIRMED_DETAILS
     if "name.given" in differing:
         # A real name may have been corrected because it was a twin's, and twins' placeholders
         # differ only at the end.
@@ -218,6 +226,16 @@ def _tolerated(
     if differing == ("name",):
         return OTHER_FAMILY_NAME
     raise another_person(differing)
+
+
+def _was_confirmed(
+    store: ResourceStore, arrival: Arrival, known: Known, stated: Demographics
+) -> bool:
+    if arrival.person.prior:  # Staff cannot confirm a merge or a number change.
+        return False
+    history, sender = arrival.intake.history, arrival.sender.name
+    patients = identity.pseudonyms(store, known)
+    return any(history.is_confirmed(sender, patient, stated) for patient in patients)
 
 
 def _corrected(

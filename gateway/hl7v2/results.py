@@ -29,7 +29,7 @@ from gateway.hl7v2.message import SEGMENTS_MAX, Field, Message, Rejected, Segmen
 from gateway.hl7v2.report_context import ReportContext
 from gateway.hl7v2.report_text import LINES, line_with_status, stable_sub_id
 from gateway.hl7v2.resources import ADDENDUM, NO_CONTENT, UNNAMED, Fact, placeholder_of
-from gateway.hl7v2.values import CODED, reference_range, result_text, result_value
+from gateway.hl7v2.values import CODED, document_line, reference_range, result_text, result_value
 
 _NUMBER_LENGTH_MAX: Final = 256
 _WITHDRAWN: Final = ("D", "W")
@@ -358,10 +358,8 @@ def add_document(builder: Builder, message: Message) -> None:
     lines, names = [], []
     for result in message.groups("OBX"):
         if not files.add(result.header) and result.header.value(11) not in _WITHDRAWN:
-            unit = datatypes.unit_name(result.header.field(6))
             names.append(datatypes.label(result.header.field(3)))
-            line = f"{result_text(result)} {unit}" if unit else result_text(result)
-            lines.append(f"{names[-1]}: {line}" if result.header.value(2) in ("NM", "SN") else line)
+            lines.append(document_line(builder, result))
         lines += [nte.text(3, lines=True) for nte in result.all("NTE")]
     if (text := "\n".join(lines)).strip():
         title = ", ".join(dict.fromkeys(filter(None, names)))

@@ -39,6 +39,24 @@ def result_value(builder: Builder, result: Message) -> Element:
     return {"valueString": text}
 
 
+def document_line(builder: Builder, result: Message) -> str:
+    """Returns a `result` as a line of a document. Any value but text means nothing without its
+    name. Call it only for a file (ED) that does not decode."""
+    obx = result.header
+    kind, value = obx.value(2), result_text(result)
+    if kind in CODED:
+        value = "; ".join(map(_name, obx.repetitions(5)))
+    elif kind == "ED":
+        if not value.strip():
+            return ""
+        warning = "the file cannot be decoded, so it is kept as text; send it again in full"
+        builder.warn(obx, 5, "hl7v2.kept_as_text", warning)
+    if unit := datatypes.unit_name(obx.field(6)):
+        value = f"{value} {unit}"
+    name = datatypes.label(obx.field(3))
+    return f"{name}: {value}" if name and kind not in (*LINES, "ST", "") else value
+
+
 def result_text(result: Message) -> str:
     return "\n".join(obx.text(5, lines=obx.value(2) in LINES) for obx in result.all("OBX"))
 

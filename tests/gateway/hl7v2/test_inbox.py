@@ -378,3 +378,37 @@ async def test_an_ignored_dose_is_stored_by_a_retry_once_it_is_wanted(ward: Ward
     assert await listed(ward, "code") == ["hl7v2.ignored"]
     assert (await retry(ward, *await listed(ward))).document["is_closed"]
     assert len(await ward.stored("Immunization")) == 1
+
+
+async def test_a_confirmation_lasts_for_that_sender_patient_and_those_details(ward: Ward) -> None:
+    robert = await admitted(ward)
+    await admitted(ward, pid("2", "Ames^Carl", sex="M"))
+    await reject(ward, oru(2, BOB, "O1", NA="118"))
+    assert (await retry(ward, *await listed(ward), robert)).document["is_closed"]
+    await ward.restart()
+    correction = oru(3, BOB, "O1", NA="138").replace(b"||||||F", b"||||||C")
+    assert await ward.send(correction) == "AA hl7v2.former_details"
+    assert (await values(ward), await listed(ward)) == (["138"], [])
+    for other in (
+        oru(4, pid("1", "Ames^Bobby", sex="M"), "O2", K="1"),
+        oru(4, pid("1", "Ames^Bob", "19700518", "M"), "O2", K="1"),
+        oru(4, pid("2", "Ames^Bob", sex="M"), "O2", K="1"),
+        adt("A01", 4, BOB, "V1"),
+    ):
+        assert await ward.send(other) == "AE patient.another_person"
+    await admitted(ward, pid("3", "Ames^Bob", sex="M"))
+    assert await ward.send(oru(5, BOB, "O3", K="1")) == "AE patient.another_person"
+
+
+async def test_an_erasure_deletes_what_was_confirmed(ward: Ward) -> None:
+    anna = await with_keys(ward)
+    await reject(ward, BOBS_RESULT)
+    await retry(ward, *await listed(ward), anna)
+
+    def confirmations() -> int:
+        with ward.harness.a.gateway.database.reading() as rows:
+            return rows.value("SELECT count(*) FROM hl7_confirmed")
+
+    assert confirmations() == 1
+    await erase(ward.harness, anna)
+    await async_until(lambda: not confirmations())

@@ -550,3 +550,20 @@ def test_devices_are_stored_once_and_stay_restricted() -> None:
         (stored,) = store.all(kind)
         assert canonical([*goods_used(stored)]).count(udi.encode()) == 1
         assert is_labeled(stored, ())
+
+
+@pytest.mark.parametrize(
+    ("obx", "line", "warnings"),
+    [
+        ("CWE|AC^On anticoagulants^L||Y^Yes^HL70136", "On anticoagulants: Yes", []),
+        ("CE|S^Symptoms||C^Cough^L~F", "Symptoms: Cough; F", []),
+        ("DT|D^Last dose||20240301", "Last dose: 20240301", []),
+        ("NM|W^Weight||70|kg", "Weight: 70 kg", []),
+        ("TX|T^Letter||Dear colleague", "Dear colleague", []),
+        ("ED|R^Scan||^AP^PDF^Base64^JVBER", "Scan: ^AP^PDF^Base64^JVBER", ["hl7v2.kept_as_text"]),
+    ],
+)
+def test_a_document_names_each_value_that_is_not_text(obx, line, warnings) -> None:
+    data = frame("MDM^T02", TXA, f"OBX|1|{obx}")
+    assert contents(Store(data)) == [line.encode()]
+    assert [warning.code for warning in converted(data).warnings] == warnings
