@@ -25,6 +25,7 @@ from gateway.repository.context import Context
 from gateway.repository.errors import unknown
 from gateway.repository.inputs import Inputs
 from gateway.repository.limits import EVERYTHING_RECORDS_MAX
+from gateway.repository.public_records import public_records
 from gateway.repository.resolving import resolved_id
 from gateway.repository.resources import to_response_resource
 from gateway.repository.search_results import (
@@ -35,7 +36,12 @@ from gateway.repository.search_results import (
     opened_for,
     read_page,
 )
-from gateway.repository.searchsets import search_entry, warning_entries
+from gateway.repository.searchsets import (
+    TOO_MANY_INCLUDED,
+    Included,
+    search_entry,
+    warning_entries,
+)
 from gateway.repository.unfetched import note_opened_older
 from ledger import queries
 from ledger.identity.links import person_of
@@ -94,7 +100,10 @@ async def everything(context: Context, fhir_id: str, inputs: Inputs) -> Resource
     page = await context.settled(partial(_page, context, parameters, inputs.position()))
     if parameters.since_ms is not None:
         await context.in_thread(partial(note_opened_older, context, owner, parameters.since_ms))
-    return await context.in_thread(lambda: _bundle(context, page, inputs.links(page.following)))
+    records = [page.opened[record] for record in page.records]
+    included = await public_records(context, records, parameters.types)
+    links = inputs.links(page.following)
+    return await context.in_thread(partial(_bundle, context, page, included, links))
 
 
 async def patient_of(context: Context, name: str) -> bytes:
@@ -198,7 +207,7 @@ def _outside(context: Context, parameters: _Parameters) -> Iterator[tuple[str, C
             )
 
 
-def _bundle(context: Context, page: _Page, links: list[Value]) -> Resource:
+def _bundle(context: Context, page: _Page, included: Included, links: list[Value]) -> Resource:
     bundle: Resource = {
         "resourceType": "Bundle",
         "type": "searchset",
@@ -216,5 +225,10 @@ def _bundle(context: Context, page: _Page, links: list[Value]) -> Resource:
         )
         for record in page.records
     ]
-    entries += warning_entries(context)
+    entries += [
+        search_entry(context, to_response_resource(context.store, opened), "include")
+        for opened in included.opened
+    ]
+    issues = [TOO_MANY_INCLUDED] if included.truncated else []
+    entries += warning_entries(context, *issues)
     return {**bundle, "entry": entries} if entries else bundle

@@ -6,7 +6,6 @@ does not keep the plaintext.
 
 import asyncio
 import logging
-import re
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
@@ -27,6 +26,7 @@ from gateway.repository.export.outdated import (
     has_changed_category,
 )
 from gateway.repository.omitted import OTHER_AUTHORS, unchecked_at
+from gateway.repository.public_records import public_ids
 from gateway.repository.resources import resource_of
 from gateway.repository.store import ResourceStore
 from gateway.repository.unfetched import has_others_record
@@ -46,7 +46,6 @@ BATCH_PATIENTS_MAX: Final = 32
 BATCH_RECORDS: Final = 4_096
 """An export logs its accesses in batches of patients. A batch is full at this many records."""
 RETRY_S: Final = 1.0
-_RECORD_ID: Final = re.compile(rb"/([0-9a-f]{64})")
 _LOG: Final = logging.getLogger("medlock.gateway")
 
 
@@ -250,12 +249,7 @@ class _Run:
                 job.patients[owner] = line.record
             if not (is_public or owner in self._new or opened.entry.timestamp_ms > self._since_ms):
                 return
-            named = (
-                bytes.fromhex(hex_id.decode()) for hex_id in _RECORD_ID.findall(opened.content)
-            )
-            public = {
-                record for record in named if owner_of(record) in self._organizations
-            } - self._shared
+            public = public_ids(self._chain.state, [opened]) - self._shared
             self._shared.update(
                 record for record in public if queries.record(self._chain.state, record)
             )

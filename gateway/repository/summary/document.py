@@ -15,6 +15,7 @@ from client.fhir_json import Value
 from gateway.fhir.current import NOT_CURRENT, dosages, is_current, statuses
 from gateway.fhir.identity import instant, to_owner, to_record
 from gateway.fhir.names import MEMBER, RECORD, Member, Resource, concept
+from gateway.fhir.person_details import details_of
 from gateway.fhir.references import relative
 from gateway.repository.summary.text import dosage_lines, texts
 
@@ -52,6 +53,9 @@ class Section:
 
 
 _NO_RESULTS: Final = ("vital-signs", "survey", "social-history", "activity")
+DOCUMENTS: Final = Section(
+    "Documents", "77599-9", ("DocumentReference?status=current&_sort=-date",)
+)
 SECTIONS: Final = (
     Section(
         "Problems", "11450-4", ("Condition?_sort=-recorded-date,-onset-date",), is_required=True
@@ -80,6 +84,7 @@ SECTIONS: Final = (
     ),
     Section("Procedures", "47519-4", ("Procedure?_sort=-date",)),
     Section("Medical devices", "46264-8", ("DeviceUseStatement", "Device")),
+    DOCUMENTS,
 )
 _COLUMNS: Final = {
     "Name": ("code", "medication", "vaccineCode", "device", "type", "focus", "specimen"),
@@ -95,9 +100,10 @@ _COLUMNS: Final = {
         "referenceRange",
         "bodySite",
         "note",
+        "description",
     ),
-    "Status": ("status", "intent", "clinicalStatus", "verificationStatus"),
-    "Date": ("effective", "onset", "occurrence", "performed", "authoredOn", "timing"),
+    "Status": ("status", "intent", "clinicalStatus", "verificationStatus", "docStatus"),
+    "Date": ("effective", "onset", "occurrence", "performed", "authoredOn", "timing", "date"),
 }
 """Maps each column heading in a summary section's HTML table to name prefixes. The column shows the
 elements whose names start with one of them, such as `valueQuantity` for `value`."""
@@ -116,6 +122,8 @@ class Summary:
     is_restricted: bool
     is_withheld: bool = False
     """Whether records under a linked pseudonym are withheld from the reader."""
+    has_other_documents: bool = False
+    """Whether the patient has Compositions or document Bundles, which no section lists."""
 
     def document(self, author: Member, now_ms: int, unique: UUID) -> Resource:
         """Returns the summary as a FHIR document Bundle, written by the member `author`. `unique`
@@ -212,9 +220,17 @@ class Summary:
             # Never `nilknown`: there may be records that the caller cannot see.
             found["emptyReason"] = concept(_EMPTY_REASON, "unavailable")
             body = "<p>No information is available.</p>"
+        if not ids:
+            notes = [*self._unread_documents(), *notes]
         body += "".join(f"<p>Note: {escape(note)}.</p>" for note in notes)
         div = f'<div xmlns="http://www.w3.org/1999/xhtml">{body}</div>'
         return found | {"text": {"status": "generated", "div": div}}
+
+    def _unread_documents(self) -> Iterator[str]:
+        if self.sections[DOCUMENTS][0]:
+            yield "the documents in the section Documents were not read, and may have entries"
+        if self.has_other_documents:
+            yield "the FHIR documents in this patient's record were not read, and may have entries"
 
     def _entries(self, ids: Sequence[str], urls: Mapping[str, str]) -> Iterator[Value]:
         bare = self._bare_devices
@@ -243,9 +259,23 @@ class Summary:
                 cells.append(source.removeprefix(f"{MEMBER}:"))
             case _:
                 cells.append("the patient or a proxy")
+        if writers := self._writers(resource):
+            cells[-1] = f"{writers} ({cells[-1]})"
         limit = _CELL_CHARACTERS_MAX
         cells = [f"{cell[:limit]}… {_SEE_ENTRY}" if len(cell) > limit else cell for cell in cells]
         return "".join(f"<td>{escape(_UNPRINTABLE.sub(' ', cell))}</td>" for cell in cells)
+
+    def _writers(self, resource: Resource) -> str:
+        """Returns the names of those who wrote a document."""
+        names = []
+        for _, author in objects_at(resource, ("author",)):
+            _, record, _ = relative(str(author.get("reference"))) or ("", "", None)
+            target = self.resources.get(record, {})
+            own_name = target.get("name")
+            if not isinstance(own_name, str):
+                own_name = details_of(target, (), 0).name
+            names += texts("", author.get("display") or own_name or None)
+        return ", ".join(names)
 
     def _cell(self, resource: Resource, prefixes: Sequence[str]) -> str:
         found = ["DO NOT GIVE"] if "status" in prefixes and resource.get("doNotPerform") else []

@@ -19,7 +19,8 @@ from gateway.repository.errors import unknown
 from gateway.repository.everything import open_patient, patient_of
 from gateway.repository.resources import Parties, resource_of
 from gateway.repository.search_results import Scope, find, opened_for, read_page
-from gateway.repository.summary.document import PROFILES, SECTIONS, Section, Summary
+from gateway.repository.summary.document import DOCUMENTS, PROFILES, SECTIONS, Section, Summary
+from gateway.repository.summary.scope import searched_scope
 from gateway.repository.summary.selection import candidates, in_report_order, ranked
 from ledger import queries
 from ledger.identity.links import person_of
@@ -33,8 +34,11 @@ CANDIDATES_MAX: Final = 1_000
 """The maximum number of one search's matches that are decrypted to choose from."""
 SCANNED_MAX: Final = 50_000
 """The maximum number of one search's matches whose codes are looked up in the index."""
+DOCUMENTS_MAX: Final = 20
+"""How many of the latest documents a summary lists."""
 SUPPORTING_MAX: Final = 1_000
 """The maximum number of referenced Medications, Devices and the like that a summary includes."""
+_WITH_FILES: Final = ("DiagnosticReport", "DocumentReference")
 _Selection = dict[Section, tuple[list[bytes], list[str]]]
 
 
@@ -61,8 +65,8 @@ async def _summary(context: Context, owner: bytes) -> Resource | None:
     persons, logged = await context.pseudonyms([owner]), await context.logged([owner])
     patients, searched = await context.in_search_thread(partial(_search, logged, persons))
     searches = [search for found, _ in searched.values() for search in found]
-    # Reports can embed large files, which must not use up the read's size limit first.
-    searches.sort(key=lambda search: search.kind == "DiagnosticReport")
+    # Some types can embed large files, which must not use up the read's size limit first.
+    searches.sort(key=lambda search: search.kind in _WITH_FILES)
     records = [*patients, *(record for search in searches for record in search.codes)]
     read = await read_page(context, records, opened, is_continued=True)
     if read is None:
@@ -82,8 +86,8 @@ async def _summary(context: Context, owner: bytes) -> Resource | None:
         return None
     entries |= {record: more[record] for record in wanted if record in more}
     subjects = [entries.pop(record) for record in patients if record in entries]
-    work = partial(_document, context, persons, subjects, entries, selected)
-    return await context.in_thread(work)
+    work = partial(_document, logged, persons, subjects, entries, selected)
+    return await context.in_search_thread(work)
 
 
 async def _patient(context: Context, fhir_id: str | None, values: Mapping[str, str]) -> bytes:
@@ -119,22 +123,26 @@ def _search(context: Context, persons: Sequence[bytes]) -> tuple[list[bytes], _S
     searched: _Searched = {section: ([], []) for section in SECTIONS}
     results = []
     with context.view() as view:
-        is_whole = all(map(view.permissions.covers_whole_record, persons))
+        scope = searched_scope(view.permissions, persons, context.store.chain.owner)
         for section, (_, notes) in searched.items():
-            if not is_whole:
-                notes.append("the reader may see only part of this patient's record")
+            if scope:
+                notes.append(scope)
             for kind, _, criteria in (search.partition("?") for search in section.searches):
                 if not context.caller.may("r", kind):
                     notes.append(f"the reader's access token does not cover {kind} resources")
                     continue
                 query = parse_search(context, kind, [named, *decode_pairs(criteria)])
-                found = view.find(replace(query, count=SCANNED_MAX, total="none"))
+                count = DOCUMENTS_MAX if section is DOCUMENTS else SCANNED_MAX
+                found = view.find(replace(query, count=count, total="none"))
                 results.append((section, kind, found))
         patients = [
             record for patient in persons for record in view.everything(patient, None, ("Patient",))
         ]
     for section, kind, found in results:
-        codes = candidates(context, found.matches)
+        if section is DOCUMENTS:  # They stay in order, however many have the same type.
+            codes: list[tuple[bytes, Hashable]] = [(record, record) for record in found.matches]
+        else:
+            codes = candidates(context, found.matches)
         is_cut = found.next is not None or len(codes) > CANDIDATES_MAX
         searched[section][0].append(_Found(kind, dict(codes[:CANDIDATES_MAX]), is_cut))
     return patients[:MATCHES_MAX], searched
@@ -191,6 +199,12 @@ def _supporting(context: Context, named: Sequence[bytes]) -> list[bytes]:
         ]
 
 
+def _has_fhir_documents(context: Context, persons: Sequence[bytes]) -> bool:
+    kinds = [kind for kind in ("Bundle", "Composition") if context.caller.may("r", kind)]
+    with context.view() as view:
+        return bool(kinds) and any(view.everything(patient, None, kinds) for patient in persons)
+
+
 def _document(
     context: Context,
     persons: Sequence[bytes],
@@ -226,6 +240,7 @@ def _document(
         sections,
         any(opened.name.category in restricted for opened in (*subject, *entries.values())),
         context.omitted.withheld,
+        _has_fhir_documents(context, persons),
     )
     author, unique = Parties(state).member(chain.member), chain.random(16)
     return content.document(author, chain.clock.wall_ms(), UUID(bytes=unique, version=4))

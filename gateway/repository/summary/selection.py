@@ -66,6 +66,8 @@ def ranked(
         resource = resources.get(record)
         if resource is None or _is_omitted(str(resource.get("resourceType")), statuses(resource)):
             continue
+        if resource.get("docStatus") == "entered-in-error":
+            continue
         # Each draw has its own Specimen, so a reference would make every result unique.
         details = [detail | {"reference": None} for _, detail in objects_at(resource, _UNINDEXED)]
         key = code, *(text for detail in details for text in texts("", detail))
