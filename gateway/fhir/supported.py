@@ -115,7 +115,17 @@ SYSTEM_INTERACTIONS: Final[tuple[SystemInteraction, ...]] = get_args(SystemInter
 
 
 def known_type(resource_type: str, expression: str = "http.type") -> str:
-    """Returns `resource_type`, or raises `FhirProblem` (404) if the gateway does not support it."""
+    """Returns `resource_type`, or raises `FhirProblem` (404) if the gateway does not support it.
+    It raises 405 for Subscription, which has only the routes of its own."""
+    if resource_type == "Subscription":
+        text = "a Subscription can only be created, read, listed and deleted, and not in a bundle"
+        fix = "to change one, create a new Subscription and delete the old one"
+        raise problem(405, "fhir.unsupported_interaction", text, expression, fix=fix)
+    if resource_type.startswith("$"):
+        text, fix = "this gateway has no such operation on its base URL", "see /fhir/R4/metadata"
+        if resource_type == "$export":
+            fix = "use Patient/$export, Group/registered/$export or Group/consenting/$export"
+        raise problem(404, "fhir.unknown_type", text, expression, code="not-supported", fix=fix)
     if resource_type not in SUPPORTED:
         raise problem(
             404,

@@ -40,7 +40,9 @@ def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one branch p
         case FhirProblem():
             return _with_expression(error)
         case SearchProblem():
-            return problem(400, error.code, error.cause, error.field, code=error.issue)
+            return problem(
+                400, error.code, error.cause, error.field, code=error.issue, fix=error.fix
+            )
         case TooCostly():
             fix = "narrow the search by patient, code or _lastUpdated, or add _total=none"
             return problem(400, error.code, error.cause, "http.query", code="too-costly", fix=fix)

@@ -16,9 +16,12 @@ class SearchProblem(InvalidMessage):
     """An invalid search. The error location is `http.` followed by the name of the faulty search
     parameter (FHIR R4 §2.27.4). The message never quotes a search value."""
 
-    def __init__(self, code: str, name: str, cause: str, issue: Issue = "value") -> None:
+    def __init__(
+        self, code: str, name: str, cause: str, issue: Issue = "value", fix: str = ""
+    ) -> None:
         super().__init__(code, expression(name), cause)
         self.issue = issue
+        self.fix = fix
 
 
 def expression(name: str) -> str:

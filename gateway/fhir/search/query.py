@@ -55,6 +55,11 @@ a composite parameter once per part of each value."""
 CHAIN_DEPTH_MAX: Final = 2
 SORT_KEYS_MAX: Final = 4
 INCLUDES_MAX: Final = 16
+_UNKNOWN_FIX: Final = "use one of the parameters that /fhir/R4/metadata lists for this type"
+_FULL_TEXT_FIX: Final = (
+    "there is no full-text search; use name, family or given for a person, or code:text for the "
+    "name of a code"
+)
 ELEMENTS_MAX: Final = 64
 COUNT_DEFAULT: Final = 50
 COUNT_MAX: Final = 500
@@ -210,6 +215,7 @@ class _Parser:
                 full_name,
                 "unknown or unsupported search parameter",
                 "not-supported",
+                _FULL_TEXT_FIX if stem in {"_content", "_text"} else _UNKNOWN_FIX,
             )
         if dot:
             return self._chain(parameter, modifier, rest, value, full_name)

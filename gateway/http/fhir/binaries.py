@@ -29,7 +29,13 @@ from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.references import relative
 from gateway.http.fhir.binary_parts import BinaryParts, head_and_tail
 from gateway.http.fhir.context import RequestContext, resource_response, version_headers
-from gateway.http.fhir.negotiation import CONTENT_TYPE, JSON_TYPES, if_none_match, wants_resource
+from gateway.http.fhir.negotiation import (
+    CONTENT_TYPE,
+    JSON_TYPES,
+    check_conditions,
+    if_none_match,
+    wants_resource,
+)
 from gateway.http.fhir.reads import version_in_path
 from gateway.http.fhir.writes import check_query, commit_body
 from gateway.index.record_index import IndexItem
@@ -66,6 +72,7 @@ async def create(context: RequestContext) -> web.Response:
     """Handles `POST Binary`, which stores raw bytes or a FHIR Binary resource as a record."""
     # Medplum's client sends a file name, which a Binary cannot hold and its Attachment repeats.
     check_query(context, "_filename")
+    check_conditions(context.request)
     media_type = context.request.headers.get("Content-Type", "").strip()
     if media_type.partition(";")[0].strip().lower() in JSON_TYPES:
         return await commit_body(context, Request("POST", "Binary"))

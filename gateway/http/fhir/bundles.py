@@ -29,7 +29,7 @@ from gateway.fhir.search.problem import SearchProblem
 from gateway.fhir.supported import Interaction, check_interaction, known_type
 from gateway.http.fhir.batch_groups import independent_creates
 from gateway.http.fhir.context import RequestContext, as_resource
-from gateway.http.fhir.negotiation import version_in
+from gateway.http.fhir.negotiation import check_conditions, version_in
 from gateway.http.fhir.read_interactions import READ_INTERACTIONS, ReadInteraction
 from gateway.http.fhir.writes import check_query, representation
 from gateway.repository import errors
@@ -84,6 +84,7 @@ _INTERACTIONS: Final[dict[str, Interaction]] = {
 async def bundle(context: RequestContext) -> Resource:
     """Handles `POST` to the FHIR base URL by executing a transaction or batch bundle."""
     check_query(context)
+    check_conditions(context.request)
     try:
         return await _execute(context)
     except MedlockError as error:

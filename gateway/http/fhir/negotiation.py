@@ -19,6 +19,7 @@ FHIR_JSON: Final = "application/fhir+json"
 CONTENT_TYPE: Final = "application/fhir+json; charset=utf-8"
 JSON_TYPES: Final = (FHIR_JSON, "application/json")
 PURPOSE_HEADER: Final = "Purpose-Of-Use"
+_CONDITIONS: Final = ("If-Match", "If-None-Exist", "If-None-Match", "If-Unmodified-Since")
 DEFAULT_PURPOSE: Final[Purpose] = "TREAT"
 FORMATS: Final = frozenset({"json", "application/json", FHIR_JSON, "application/fhir json"})
 """The accepted `_format` values. One has a space, because many clients do not escape `+`."""
@@ -131,6 +132,16 @@ def purpose_of(request: web.Request) -> Purpose:
             fix=f"send exactly one of {', '.join(purposes)}",
         )
     return purposes[requested[0].strip()]
+
+
+def check_conditions(request: web.Request, obeyed: str = "") -> None:
+    """Raises `FhirProblem` (400) if a write has another condition than the header `obeyed`."""
+    for header in _CONDITIONS:
+        if header != obeyed and header in request.headers:
+            text = f"this write cannot obey the header {header}"
+            fix = "use If-None-Exist with a create, and If-Match with an update or a deletion"
+            place = f"http.{header.lower()}"
+            raise problem(400, "http.condition", text, place, code="not-supported", fix=fix)
 
 
 def if_match(request: web.Request) -> int | None:

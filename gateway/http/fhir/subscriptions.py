@@ -7,6 +7,7 @@ from gateway.fhir.names import Resource
 from gateway.fhir.outcome import problem
 from gateway.http.app_keys import SUBSCRIPTIONS
 from gateway.http.fhir.context import RequestContext, as_resource, check_purpose, resource_response
+from gateway.http.fhir.negotiation import check_conditions
 from gateway.http.fhir.writes import check_query
 from gateway.records.permissions import Requester
 from gateway.repository.searchsets import search_entry
@@ -14,6 +15,7 @@ from gateway.repository.searchsets import search_entry
 
 async def create(context: RequestContext) -> web.Response:
     """Handles `POST Subscription`."""
+    check_conditions(context.request)
     check_purpose(context.call, Requester(_service(context), "TREAT"))
     sent = await context.body(lambda body: as_resource(body, "Subscription"))
     created = await context.request.app[SUBSCRIPTIONS].create(context.repository, sent)
@@ -40,6 +42,7 @@ async def search(context: RequestContext) -> Resource:
 
 async def delete(context: RequestContext) -> web.Response:
     """Handles `DELETE Subscription/id`."""
+    check_conditions(context.request)
     subscriptions = context.request.app[SUBSCRIPTIONS]
     await subscriptions.delete(_service(context), context.call.arguments["id"])
     return web.Response(status=204)

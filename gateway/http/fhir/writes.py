@@ -21,8 +21,10 @@ from gateway.http.fhir.context import (
     resource_response,
     version_headers,
 )
-from gateway.http.fhir.negotiation import JSON_TYPES, if_match, if_none_exist
+from gateway.http.fhir.negotiation import JSON_TYPES, check_conditions, if_match, if_none_exist
 from gateway.http.fhir.reads import type_and_id
+from gateway.repository.client_ids import is_client_id
+from gateway.repository.resolving import resolved_id
 from gateway.repository.transactions import StepResult
 from gateway.repository.writes import EntryWrites
 
@@ -33,6 +35,7 @@ async def create(context: RequestContext) -> web.Response:
     """Handles `POST Type`. A condition may be in If-None-Exist or, as fhirpy sends it, the URL."""
     resource_type = known_type(context.call.arguments["type"])
     check_interaction(resource_type, "create", "http.type")
+    check_conditions(context.request, "If-None-Exist")
     condition = condition_in(if_none_exist(context.request), resource_type)
     if condition is None and SUPPORTED[resource_type].conditional:
         condition = urlencode(context.query) or None
@@ -43,7 +46,20 @@ async def create(context: RequestContext) -> web.Response:
 
 async def update(context: RequestContext) -> web.Response:
     """Handles `PUT Type/id` and `PUT Type?condition`."""
-    return await commit_body(context, _request(context, "PUT", "update"))
+    request = _request(context, "PUT", "update")
+    if "If-Match" in context.request.headers and request.if_match is None:
+        await _check_exists(context, request)
+    return await commit_body(context, request)
+
+
+async def _check_exists(context: RequestContext, request: Request) -> None:
+    """Obeys `If-Match: *`, with which an update must not create a resource."""
+    if request.id is None:
+        text, fix = "If-Match: * needs an id in the URL", "search first, and then update by id"
+        raise problem(400, "http.condition", text, "http.if-match", code="not-supported", fix=fix)
+    if is_client_id(await resolved_id(context.repository, request.type, request.id)):
+        text, fix = "no resource has this id", "omit If-Match to create it"
+        raise problem(412, "http.condition", text, "http.if-match", fix=fix)
 
 
 async def patch(context: RequestContext) -> web.Response:
@@ -69,6 +85,7 @@ async def delete(context: RequestContext) -> web.Response:
 def _request(context: RequestContext, method: Method, interaction: Interaction) -> Request:
     resource_type = known_type(context.call.arguments["type"])
     check_interaction(resource_type, interaction, "http.type")
+    check_conditions(context.request, "If-Match")
     version = if_match(context.request)
     if "id" in context.call.arguments:
         check_query(context)

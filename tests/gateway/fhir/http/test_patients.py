@@ -171,7 +171,8 @@ async def test_person_cannot_change_the_numbers_of_a_patient_with_keys(
         "second resource": ("POST", "/Patient", taken | {"meta": {"tag": [SUMMARY_TAG]}}),
         "removal": ("PUT", f"/Patient/{own['id']}", own | {"identifier": [POLICY]}),
     }[way]
-    refused = await harness.a.ask(method, path, resource=body, headers={"If-Match": 'W/"1"'})
+    headers = {"If-Match": 'W/"1"'} if method == "PUT" else {}
+    refused = await harness.a.ask(method, path, resource=body, headers=headers)
     assert refused.status == 403
     assert refused.reason == "patient.numbers_protected"
     victim = await post(harness, person("Victim", "7"), who="service")
