@@ -100,8 +100,7 @@ def split_numbers(text: str) -> tuple[str, ...]:
     """Returns each line of `text` and each of its CSV cells, since any could be a patient's number.
     Only the number that was dispensed to matches a tag, so the others do no harm."""
     numbers: dict[str, None] = {}
-    for ended in text.removeprefix("\ufeff").split("\n"):
-        line = ended.removesuffix("\r")
+    for line in text.removeprefix("\ufeff").splitlines():
         if line.strip():
             numbers[line] = None
         for quoted, bare in _CELL.findall(line):
