@@ -92,6 +92,7 @@ nav:
           - fhir-erased.md
           - finding.md
           - transfers.md
+          - transfer-tutorial.md
           - hospital-systems.md
           - inbox.md
       - HL7 v2:

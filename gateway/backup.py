@@ -29,6 +29,7 @@ from gateway.epcis.service.jobs import JobStore
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE
 from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, open_vault_key
 from gateway.records.local_log import set_aside
+from gateway.repository.subscriptions.stored import CONSENTS_NAMESPACE
 from gateway.repository.subscriptions.stored import NAMESPACE as FHIR_SUBSCRIPTIONS
 from gateway.signin.oidc import id_source
 from gateway.signin.staff_names import STAFF_NAMESPACE
@@ -52,6 +53,7 @@ NAMESPACES: Final = (
     QUERIES_NAMESPACE,
     SUBSCRIPTIONS_NAMESPACE,
     FHIR_SUBSCRIPTIONS,
+    CONSENTS_NAMESPACE,
 )
 _KIND: Final = "medlock-backup"
 _OTHER_VERSION: Final = ("database.too_new", "database.too_old")

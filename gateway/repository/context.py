@@ -20,6 +20,7 @@ from gateway.records.reading import Opened
 from gateway.repository.caller import Caller
 from gateway.repository.errors import unsettled
 from gateway.repository.omitted import OmittedRecords
+from gateway.repository.other_patients import other_patients, unidentified_senders
 from gateway.repository.store import ResourceStore
 from gateway.repository.watch import Watch
 from ledger.access.decision import EMERGENCY_PURPOSE
@@ -153,12 +154,16 @@ class Context:
             return self
         await self.store.record_index.coverage.include(patients)
         has_entries = not self.is_urgent and await self.store.inbox.has_entries()
+        if not self.is_urgent:
+            await self.store.unidentified.wait()
+        unidentified = self.store.unidentified.patients()
 
         def linked_and_checked() -> tuple[bytes, ...]:
             with self.store.reader.permissions_for(self.requester) as permissions:
                 ids = self.linked(permissions, patients)
                 if not self.is_urgent:
                     self._note_flags(permissions, ids)
+                    self._note_other_patients(permissions, ids, unidentified)
                 if has_entries:
                     self._note_unstored(permissions, ids)
             return ids
@@ -177,6 +182,14 @@ class Context:
         for patient in patients:
             self.omitted.flagging |= flagging_members(permissions, patient)
         self.omitted.flagging.discard(self.store.chain.member)
+
+    def _note_other_patients(
+        self, permissions: Permissions, patients: Collection[bytes], unidentified: Iterable[bytes]
+    ) -> None:
+        """Warns if one of `patients` may have another member's chart under an ID of its own."""
+        persons, omitted = self.store.persons, self.omitted
+        omitted.other_patients |= other_patients(persons, permissions, patients)
+        omitted.unidentified |= unidentified_senders(persons, permissions, patients, unidentified)
 
     def _note_unstored(self, permissions: Permissions, patients: Iterable[bytes]) -> None:
         """Warns of the inbox's entries about those `patients` whose records the caller may see."""

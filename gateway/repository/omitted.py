@@ -57,6 +57,23 @@ def unchecked_at(members: Iterable[str]) -> Issue:
     return replace(warning, members=tuple(("unchecked-at", member) for member in named))
 
 
+def _other_patient(patient: bytes, member: str) -> Issue:
+    text = (
+        f"{member} shares records of a patient with this name and birth date, Patient/"
+        f"{patient.hex()}, which were not searched"
+    )
+    fix = "check that this is the same person, and read that patient's $everything"
+    warning = incomplete("other-patient", text, fix, "http.query")
+    return replace(warning, members=(("shared-by", member),), other_patients=(patient,))
+
+
+def _unidentified(member: str) -> Issue:
+    text = f"{member} has shared a patient whose name cannot be read yet, and who may be this one"
+    fix = "if this patient came from that hospital, search again later or call it"
+    warning = incomplete("unidentified", text, fix, "http.query")
+    return replace(warning, members=(("shared-by", member),))
+
+
 class OmittedRecords:
     """Collects the reasons why a search result may be incomplete, to report them as warnings.
 
@@ -75,6 +92,8 @@ class OmittedRecords:
 
     `unstored` has some of the inbox's entries about the patients, and `lost` some of those that
     may be about anyone. `flagging` has the other members whose inbox has entries about them.
+    `other_patients` maps the pseudonyms that may be the same person to the members who use them.
+    `unidentified` has the members who have shared a patient whose details are not known yet.
     """
 
     def __init__(self) -> None:
@@ -90,6 +109,8 @@ class OmittedRecords:
         self.unstored: list[bytes] = []
         self.lost: list[bytes] = []
         self.flagging: set[str] = set()
+        self.other_patients: dict[bytes, str] = {}
+        self.unidentified: set[str] = set()
         self._errors: dict[bytes, ReadError] = {}
 
     def __contains__(self, record: bytes) -> bool:
@@ -147,6 +168,10 @@ class OmittedRecords:
             if self.lacks_emergency:
                 fix += ", or open an emergency for the id on their card"
             yield incomplete("linked-id", text, fix, "http.query")
+        for patient, member in sorted(self.other_patients.items()):
+            yield _other_patient(patient, member)
+        for member in sorted(self.unidentified):
+            yield _unidentified(member)
         if self.unstored or self.lost or self.flagging:
             yield self._about_inbox()
         causes = Counter(to_problem(error).issues[0] for error in self._errors.values())

@@ -2,10 +2,12 @@
 
 import re
 from collections.abc import Iterator
+from uuid import uuid4
 
 import pytest
 from playwright.sync_api import Page, expect
 
+from testnet.patients import bundle
 from tests.web.checks import check, loaded
 from tests.web.harness import Consortium, Devices, wait
 from tests.web.patients import Patient, compare, go, new_phone, press, shows
@@ -86,7 +88,9 @@ def test_start_page_leads_through_a_transfer_that_both_officers_see(
     def reads_at_b() -> int:
         wait(consortium.wait_for_agreement())
         log = consortium.do("demo-privacy-officer", "access", "log", "--patient", patient)
-        return sum(each["organization"] == "hospital-b" for each in log["accesses"])
+        at_b = [each for each in log["accesses"] if each["organization"] == "hospital-b"]
+        # B's gateway reads the details of a transferred patient by itself.
+        return sum(each["actor"] != each["signer"] for each in at_b)
 
     assert reads_at_b() == 0
     go(page, "Switch user")
@@ -207,3 +211,38 @@ def test_signed_request_from_the_form_to_its_withdrawal(
     send_signed_request(doctor)
     expect(doctor.get_by_role("alert")).to_contain_text("has a phone")
     check(doctor)
+
+
+def test_the_receivers_own_chart_leads_to_the_allergy(
+    devices: Devices, consortium: Consortium
+) -> None:
+    grace_id = str(uuid4())
+
+    def registered(member: str, number: str, *more: dict) -> str:
+        patient = {
+            "resourceType": "Patient",
+            "id": grace_id,
+            "identifier": [{"system": f"urn:example:{member}:mrn", "value": number}],
+            "name": [{"family": "Okafor", "given": ["Grace"]}],
+            "birthDate": "1958-07-02",
+        }
+        path = consortium.path.parent / f"{number}.json"
+        path.write_bytes(bundle([patient, *more]))
+        written = consortium.do(member, "record", "put", str(path), "--no-demo-wallet")
+        return written["records"][0]["patient"]
+
+    allergy = {"resourceType": "AllergyIntolerance", "id": str(uuid4())}
+    allergy |= {"code": {"text": "Penicillin G"}, "patient": {"reference": f"urn:uuid:{grace_id}"}}
+    grace = registered("hospital-a", "A-31", allergy)
+    consortium.do(
+        "demo-doctor", "patient", "transfer", grace, "--to", "hospital-b", "--reason", "x"
+    )
+    registered("hospital-b", "B-77")
+    wait(consortium.wait_for_agreement())
+    doctor = consortium.new_staff("clinician", "hospital-b")
+    page = devices.open(doctor, "clinician/open?number=B-77&system=urn:example:hospital-b:mrn")
+    shows(page, "Hospital A shares the record of a patient with this name and date of birth")
+    expect(page.get_by_role("main")).not_to_contain_text("Penicillin G")
+    check(page)
+    go(page, "Open Hospital A's record")
+    shows(page, "Penicillin G")

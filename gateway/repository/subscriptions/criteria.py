@@ -1,10 +1,10 @@
 """Parses a subscription's criteria, and runs them as a search among new records."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import groupby
-from typing import Final
+from typing import Final, NamedTuple
 
 from gateway.core.chain import NoQuorum
 from gateway.core.errors import ReadError
@@ -27,13 +27,22 @@ from gateway.repository.context import Context
 from gateway.repository.ledger_resources import LEDGER_TYPES
 from gateway.repository.search_results import find
 from gateway.repository.searchsets import checked_query
+from ledger import queries
 from ledger.identity.links import person_of
 from ledger.ids import owner_of
 
 RECORDS_MAX: Final = 64
 """How many records one search examines."""
+CONSENTS: Final = "Consent?"
+"""The criteria that stand for the transfers and desk consents that name the subscriber's member."""
 _TYPES: Final = SUPPORTED.keys() - ADMINISTRATIVE_TYPES - LEDGER_TYPES - {"Binary"}
 _PEOPLE: Final = frozenset({"Patient", "RelatedPerson"})
+type _Search = Callable[[Sequence[bytes]], Query]
+
+
+class WrittenVersion(NamedTuple):
+    record: bytes
+    version: int
 
 
 class Criteria:
@@ -54,10 +63,23 @@ class Criteria:
         pairs = (*self.pairs, (ID.name, ids), ("_summary", "count"))
         return checked_query(self._context, self.types, pairs)
 
+    def of_types(self, records: Sequence[bytes]) -> Query:
+        """Returns the search that counts the `records` with one of the types. Blocking."""
+        pairs = ((ID.name, ",".join(map(record_id, records))), ("_summary", "count"))
+        return checked_query(self._context, self.types, pairs)
+
+
+def with_mark(text: str) -> str:
+    """Returns the criteria `text` with the question mark that a bare type lacks."""
+    return text if "?" in text else f"{text}?"
+
 
 def check_criteria(context: Context, text: str) -> tuple[bytes, ...]:
     """Returns the patients whom the criteria `text` name. Raises `FhirProblem` unless the caller
     may subscribe to them. Blocking."""
+    if text == CONSENTS:
+        context.caller.require("s", "Consent", "Subscription.criteria")
+        return ()
     try:
         criteria = Criteria(context, text)
     except (SearchProblem, ReadError) as error:
@@ -78,14 +100,16 @@ def check_criteria(context: Context, text: str) -> tuple[bytes, ...]:
 
 
 def _split(text: str) -> tuple[list[str], Pairs]:
-    name, mark, query = text.partition("?")
+    name, _, query = text.partition("?")
     types, pairs = [name], decode_pairs(query)
     if not name:
         lists = [value for key, value in pairs if key == "_type"]
         types = list(dict.fromkeys(",".join(lists).split(",")))
         pairs = tuple(pair for pair in pairs if pair[0] != "_type")
-    if not mark or not _TYPES.issuperset(types):
-        raise _unsupported("Type?… or ?_type=A,B&…, with types of patients' stored resources")
+    if not _TYPES.issuperset(types):
+        raise _unsupported(
+            "Type?… or ?_type=A,B&…, with types of patients' stored resources, or just Consent?"
+        )
     return types, pairs
 
 
@@ -111,14 +135,15 @@ def _unsupported(expected: str) -> FhirProblem:
 
 
 async def earliest_match(
-    context: Context, criteria: Criteria, records: Sequence[bytes]
+    context: Context, criteria: Criteria, versions: Sequence[WrittenVersion]
 ) -> int | None:
-    """Returns the earliest `lastUpdated` of those `records` that match, or None if none does.
+    """Returns the earliest `lastUpdated` of those `versions` that match, or None if none does. A
+    version that has been replaced cannot be searched, so it matches if its record's type does.
 
     Opens and indexes all that may match, so that the subscriber's own search finds them. Raises
     `ReadError` if one cannot be opened.
     """
-    index = context.store.record_index
+    index, records = context.store.record_index, [written.record for written in versions]
     updated = await context.in_thread(partial(_readable, context, criteria, records))
     if not updated:
         return None
@@ -127,16 +152,38 @@ async def earliest_match(
     for record, known in (await context.in_thread(partial(index.known, list(updated)))).items():
         if known.type and known.type not in criteria.types:
             del updated[record]
-    if not updated or not await _matches(context, criteria, list(updated)):
-        return None
+    current_ms = await _earliest(context, criteria.among, updated)
+    # This comes last, because a version can also be replaced during the search.
+    readable = [written for written in versions if written.record in updated]
+    replaced = await context.in_thread(partial(_replaced, context, readable))
+    replaced_ms = await _earliest(context, criteria.of_types, replaced)
+    return min(filter(None, (current_ms, replaced_ms)), default=None)
 
+
+async def _earliest(context: Context, search: _Search, updated: Mapping[bytes, int]) -> int | None:
+    """Returns the earliest time in `updated` whose record `search` finds."""
+    if not updated or not await _matches(context, search, list(updated)):
+        return None
     # A count does not say which records match, so each block's are searched apart.
     ordered = sorted(updated, key=updated.__getitem__)
     latest_ms = updated[ordered[-1]]
     for at_ms, group in groupby(ordered, key=updated.__getitem__):
-        if at_ms < latest_ms and await _matches(context, criteria, list(group)):
+        if at_ms < latest_ms and await _matches(context, search, list(group)):
             return at_ms
     return latest_ms
+
+
+def _replaced(context: Context, versions: Sequence[WrittenVersion]) -> dict[bytes, int]:
+    """Returns when the earliest replaced one of each record's `versions` was written. Blocking."""
+    written_ms: dict[bytes, int] = {}
+    with context.store.chain.snapshot() as state:
+        for record, version in versions:
+            current = queries.record(state, record)
+            if current is None or current.version == version:
+                continue
+            if entry := queries.record_version(state, record, version):
+                written_ms.setdefault(record, entry.timestamp_ms)
+    return written_ms
 
 
 def _readable(context: Context, criteria: Criteria, records: Sequence[bytes]) -> dict[bytes, int]:
@@ -159,9 +206,9 @@ def _readable(context: Context, criteria: Criteria, records: Sequence[bytes]) ->
     return updated
 
 
-async def _matches(context: Context, criteria: Criteria, records: Sequence[bytes]) -> bool:
+async def _matches(context: Context, search: _Search, records: Sequence[bytes]) -> bool:
     context = context.fresh()
-    query = await context.in_search_thread(partial(criteria.among, records))
+    query = await context.in_search_thread(partial(search, records))
     found = (await find(context, query, None)).found
     context.omitted.check_empty_list()
     context.omitted.raise_if_unopened(records)

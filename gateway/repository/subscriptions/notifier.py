@@ -24,12 +24,19 @@ from gateway.fhir.identity import instant
 from gateway.records.permissions import Requester
 from gateway.repository.caller import Caller
 from gateway.repository.context import Context
+from gateway.repository.incoming import is_shared_by_staff
 from gateway.repository.store import ResourceStore
-from gateway.repository.subscriptions.criteria import RECORDS_MAX, Criteria, earliest_match
+from gateway.repository.subscriptions.criteria import (
+    CONSENTS,
+    RECORDS_MAX,
+    Criteria,
+    WrittenVersion,
+    earliest_match,
+)
 from gateway.repository.subscriptions.stored import SINCE_HEADER, STORED, FhirSubscription
 from ledger import queries
-from ledger.actions import Action
 from ledger.records.scopes import scope_of
+from ledger.schema.consent import ConsentGrant
 from ledger.schema.record import RecordAmend, RecordPut
 from node.api.auth.fhir_scopes import FHIR_ALL
 
@@ -43,7 +50,6 @@ class Notifier(BlockConsumer):
     """The block consumer of one subscription. It has its own follower, so that it waits for no
     other subscriber, and keeps its progress in the subscription, so that a backup has it."""
 
-    kinds: frozenset[type[Action]] = frozenset({RecordPut, RecordAmend})
     batch_actions = RECORDS_MAX
 
     def __init__(
@@ -56,6 +62,8 @@ class Notifier(BlockConsumer):
     ) -> None:
         self.name = CONSUMER_PREFIX + subscription.id.hex()
         self.subscription = subscription
+        is_of_consents = subscription.criteria == CONSENTS
+        self.kinds = frozenset({ConsentGrant} if is_of_consents else {RecordPut, RecordAmend})
         self.follower = Follower(store.chain, self, [self], failures)
         self._chain = store.chain
         self._storage = storage
@@ -107,6 +115,19 @@ class Notifier(BlockConsumer):
         """Stores the time of the earliest match in `block`, for delivery."""
         if await self._chain.in_thread(self._has_ended):
             return
+        if self.subscription.criteria == CONSENTS:
+            await self._examine_consents(block)
+        else:
+            await self._examine_records(block)
+
+    async def _examine_consents(self, block: FollowedBlock) -> None:
+        for part in block.parts or (block,):
+            actions = (followed.action for followed in part.actions)
+            if any(is_shared_by_staff(action, self._chain.owner) for action in actions):
+                await self._report(part.timestamp_ms)
+                return
+
+    async def _examine_records(self, block: FollowedBlock) -> None:
         try:
             criteria = await self._chain.in_thread(
                 partial(Criteria, self._context, self.subscription.criteria)
@@ -115,16 +136,22 @@ class Notifier(BlockConsumer):
             _LOG.warning("a subscription ends, because a separation has moved its patient")
             self.stop()
             return
-        actions = (followed.action for followed in block.actions)
-        records = [
-            action.record for action in actions if isinstance(action, RecordPut | RecordAmend)
-        ]
-        for start in range(0, len(records), RECORDS_MAX):
-            part = records[start : start + RECORDS_MAX]
+        versions = []
+        for followed in block.actions:
+            match followed.action:
+                case RecordPut(record=record):
+                    versions.append(WrittenVersion(record, 1))
+                case RecordAmend(record=record, version=version):
+                    versions.append(WrittenVersion(record, version))
+        for start in range(0, len(versions), RECORDS_MAX):
+            part = versions[start : start + RECORDS_MAX]
             at_ms = await earliest_match(self._context, criteria, part)
             if at_ms is not None:
-                await self._chain.in_thread(partial(self._note, at_ms))
-                self._matched.set()
+                await self._report(at_ms)
+
+    async def _report(self, at_ms: int) -> None:
+        await self._chain.in_thread(partial(self._note, at_ms))
+        self._matched.set()
 
     def cursor(self, name: str) -> int:  # noqa: ARG002 - the follower has no other consumer
         heights = range(1, self._chain.tip().height + 1)

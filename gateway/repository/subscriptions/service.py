@@ -17,8 +17,15 @@ from gateway.repository.context import Context
 from gateway.repository.errors import unknown
 from gateway.repository.store import ResourceStore
 from gateway.repository.subscriptions import stored
+from gateway.repository.subscriptions.criteria import CONSENTS
 from gateway.repository.subscriptions.notifier import CONSUMER_PREFIX, Notifier
-from gateway.repository.subscriptions.stored import NAMESPACE, STORED, TERMS, FhirSubscription
+from gateway.repository.subscriptions.stored import (
+    CONSENTS_NAMESPACE,
+    NAMESPACE,
+    STORED,
+    TERMS,
+    FhirSubscription,
+)
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
 from node.backend import Busy
@@ -38,6 +45,7 @@ class FhirSubscriptions:
         self._failures = failures
         self._hosts = hosts
         self._storage = EncryptedMap(store.vault.database, NAMESPACE)
+        self._consents_storage = EncryptedMap(store.vault.database, CONSENTS_NAMESPACE)
         self.webhooks = Webhooks(store.chain.clock, hosts, TERMS)
         self._notifiers: dict[bytes, Notifier] = {}
         self._new: asyncio.Queue[Notifier] = asyncio.Queue()
@@ -85,12 +93,14 @@ class FhirSubscriptions:
                 fix = "delete one of your subscriptions first"
                 raise problem(429, "subscription.too_many", text, "http.request", fix=fix)
             raw = STORED.encode_checked(subscription)
-            await self._chain.in_thread(partial(self._storage.add, subscription.id, raw))
+            await self._chain.in_thread(
+                partial(self._storage_of(subscription).add, subscription.id, raw)
+            )
             self._start(subscription)
         return stored.to_resource(subscription, None)
 
     async def of_caller(self, caller: bytes) -> dict[str, Resource]:
-        """Returns the Subscriptions that `caller` has created, by id, oldest first."""
+        """Returns the Subscriptions that `caller` has created, by id."""
         await self._load()
         return {
             name.hex(): stored.to_resource(notifier.subscription, self.webhooks.errors.get(name))
@@ -109,7 +119,7 @@ class FhirSubscriptions:
         """Durably deletes a subscription of `caller`, or raises `FhirProblem` (404)."""
         await self.read(caller, fhir_id)
         name = bytes.fromhex(fhir_id)
-        await self._chain.in_thread(partial(self._storage.remove, name))
+        await self._chain.in_thread(partial(self._remove, name))
         if notifier := self._notifiers.pop(name, None):
             notifier.stop()
 
@@ -120,6 +130,16 @@ class FhirSubscriptions:
             for subscription in self._storage.values(STORED.decode):
                 if owner in subscription.patients:
                     self._storage.remove(subscription.id)
+
+    def _storage_of(self, subscription: FhirSubscription) -> EncryptedMap:
+        return self._consents_storage if subscription.criteria == CONSENTS else self._storage
+
+    def _all_stored(self) -> list[FhirSubscription]:
+        return self._storage.values(STORED.decode) + self._consents_storage.values(STORED.decode)
+
+    def _remove(self, name: bytes) -> None:
+        self._storage.remove(name)
+        self._consents_storage.remove(name)
 
     # Background work.
 
@@ -138,20 +158,20 @@ class FhirSubscriptions:
     async def _load(self) -> None:
         async with self._changing:
             if not self._is_loaded:
-                found = await self._chain.in_thread(partial(self._storage.values, STORED.decode))
-                for subscription in found:
+                for subscription in await self._chain.in_thread(self._all_stored):
                     self._start(subscription)
                 self._is_loaded = True
 
     def _start(self, subscription: FhirSubscription) -> None:
-        notifier = Notifier(subscription, self._store, self._storage, self.webhooks, self._failures)
+        storage = self._storage_of(subscription)
+        notifier = Notifier(subscription, self._store, storage, self.webhooks, self._failures)
         self._notifiers[subscription.id] = notifier
         self._new.put_nowait(notifier)
 
     async def _serve(self, notifier: Notifier) -> None:
         name = notifier.subscription.id
         await notifier.run()
-        await run_with_retries(self._chain, partial(self._storage.remove, name))
+        await run_with_retries(self._chain, partial(self._remove, name))
         self._notifiers.pop(name, None)
         self.webhooks.errors.pop(name, None)
         await self._drop_failures_of_deleted()

@@ -17,10 +17,12 @@ from gateway.fhir.names import Resource
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.validation import validate
 from gateway.repository.context import Context
-from gateway.repository.subscriptions.criteria import check_criteria
+from gateway.repository.subscriptions.criteria import check_criteria, with_mark
 from ledger import queries
 
 NAMESPACE: Final = "fhir_subscriptions"
+CONSENTS_NAMESPACE: Final = "fhir_consent_subscriptions"
+"""The subscriptions to consents are kept apart, where 0.1.0rc2 does not look after a rollback."""
 SINCE_HEADER: Final = "Medlock-Since"
 TEXT_CHARACTERS_MAX: Final = 2_048
 HEADERS_MAX: Final = 16
@@ -32,9 +34,8 @@ TERMS: Final = Terms(
     slow="subscription.receiver_slow",
     unreachable="subscription.receiver_unreachable",
 )
-_ELEMENTS: Final = frozenset(
-    {"resourceType", "id", "meta", "text", "status", "reason", "criteria", "channel", "end"}
-)
+_MODIFIERS: Final = frozenset({"implicitRules", "modifierExtension"})
+"""The elements that can change a resource's meaning. Other unused ones are ignored."""
 _HEADER: Final = re.compile(r"([A-Za-z0-9_-]{1,128}): *([!-~][ -~]{0,4095})")
 _OWN_HEADERS: Final = re.compile(
     r"host|connection|content-(length|encoding)|transfer-encoding|expect|upgrade|medlock-.*",
@@ -74,8 +75,8 @@ def from_resource(context: Context, resource: Resource, hosts: Collection[str]) 
         raise invalid
     sent: dict[str, Any] = resource
     chain, caller = context.store.chain, context.requester.principal
-    if not _ELEMENTS.issuperset(sent):
-        raise _unsupported("only status, reason, criteria, channel and end", "")
+    if not _MODIFIERS.isdisjoint(sent):
+        raise _unsupported("no modifierExtension or implicitRules", "")
     if sent["status"] not in {"requested", "active"}:
         raise _unsupported("requested or active", ".status")
     for name in ("reason", "criteria"):
@@ -84,14 +85,15 @@ def from_resource(context: Context, resource: Resource, hosts: Collection[str]) 
     end_ms = to_milliseconds(sent.get("end", ""))
     if "end" in sent and (end_ms is None or end_ms <= chain.clock.wall_ms()):
         raise _unsupported("a time in the future", ".end")
+    criteria = with_mark(sent["criteria"])
     return FhirSubscription(
         id=_new_id(context),
         caller=caller,
         term=queries.term_of(chain.state, caller),
         base=context.caller.base,
         reason=sent["reason"],
-        criteria=sent["criteria"],
-        patients=check_criteria(context, sent["criteria"]),
+        criteria=criteria,
+        patients=check_criteria(context, criteria),
         endpoint=_endpoint(sent["channel"], hosts),
         headers=_headers(sent["channel"].get("header", ())),
         end_ms=end_ms,
@@ -116,7 +118,7 @@ def _new_id(context: Context) -> bytes:
 
 
 def _endpoint(channel: dict[str, Any], hosts: Collection[str]) -> str:
-    if channel.get("type") != "rest-hook" or channel.keys() - {"type", "endpoint", "header"}:
+    if channel.get("type") != "rest-hook" or channel.keys() & {"payload", *_MODIFIERS}:
         raise _unsupported("a rest-hook with an endpoint and headers, and no payload", ".channel")
     endpoint: str = channel.get("endpoint", "")
     try:

@@ -114,7 +114,7 @@ def test_restore_brings_back_everything_but_votes_and_patient_data(medlock: Term
     written = (path := Directory(NEW).expiry_path).stat().st_mtime
     assert int(path.read_text()) > written + ASSERTION_LIFE_S_MAX
     with opened(NEW) as vault:
-        assert [len(EncryptedMap(vault.database, each)) for each in NAMESPACES] == [2, 2, 2, 2]
+        assert [len(EncryptedMap(vault.database, each)) for each in NAMESPACES] == [2] * 5
         assert all_rows(vault) == []
 
 
@@ -290,7 +290,7 @@ def test_backup_without_the_database_has_the_keys_and_never_passes_for_a_whole_o
         assert warnings(node)[0].startswith("backup.missing")
     assert backup(medlock, "restore", FILE, "--dir", NEW, "--gateway-only").code == 0
     with opened(NEW) as vault:
-        assert [len(EncryptedMap(vault.database, name)) for name in NAMESPACES] == [2, 2, 2, 2]
+        assert [len(EncryptedMap(vault.database, name)) for name in NAMESPACES] == [2] * 5
 
 
 def test_passphrase_outside_the_directory_is_restored_there(medlock: Terminal) -> None:

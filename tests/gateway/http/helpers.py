@@ -84,3 +84,12 @@ def save_wallets(path: Path, harness: Harness, people: list[Person]) -> None:
     for each in people:
         file = path / "wallets" / f"{each.name}.wallet"
         save_wallet(file, each.wallet, SECRET, random_bytes, FAST)
+
+
+async def transfer(harness, patient, builder=None):
+    own = builder or harness.builder(harness.a.staff["clinician"])
+    reason = own.note("Needs a stroke unit", patient, (harness.b.gateway.chain.recipient,))
+    consent = own.transfer(patient, "hospital-b", reason)
+    if builder is None:
+        await harness.finish(own)
+    return consent

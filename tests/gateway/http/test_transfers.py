@@ -16,9 +16,11 @@ from ledger.state import decoded
 from node.api.routes.alerts import SURGE, alerts_of
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import Harness, served
+from tests.gateway.http.helpers import transfer
 from tests.ledger import desk_harness
 from tests.ledger.consent_harness import HOSPITAL_A
 from tests.ledger.harness import GENERAL, person
+from tests.support.waiting import async_until
 
 INCOMING = "/v1/organizations/hospital-b/incoming-transfers"
 SENT = "/v1/organizations/hospital-a/transfers"
@@ -29,15 +31,6 @@ TO_DO = "/v1/organizations/hospital-a/signed-requests"
 async def harness(tmp_path) -> AsyncIterator[Harness]:
     async with served(Hospitals(Parameters(transfer_days=14)), tmp_path) as opened:
         yield opened
-
-
-async def transfer(harness, patient, builder=None):
-    own = builder or harness.builder(harness.a.staff["clinician"])
-    reason = own.note("Needs a stroke unit", patient, (harness.b.gateway.chain.recipient,))
-    consent = own.transfer(patient, "hospital-b", reason)
-    if builder is None:
-        await harness.finish(own)
-    return consent
 
 
 async def listed(site, path, who):
@@ -61,12 +54,16 @@ async def test_t4_the_receivers_clinicians_list_open_transfers_and_names_are_log
     consents = {(await transfer(harness, patient)).hex() for patient in (liz, other)}
     assert {item["id"] for item in await listed(harness.b, INCOMING, "clinician")} == consents
     assert len(await listed(harness.b, f"{INCOMING}?limit=1", "clinician")) == 1
-    assert all(entry.organization != "hospital-b" for entry in harness.accesses(liz))
+    doctor, gateway = (harness.b.staff[who].principal for who in ("clinician", "service"))
+    await async_until(lambda: harness.accesses(liz))
+    assert {entry.actor for entry in harness.accesses(liz)} == {gateway}
     reply = await harness.b.get(f"/Patient/{liz.hex()}", who="clinician")
     assert reply.document["name"][0]["family"] == "Liz"
     reads = [entry for entry in harness.accesses(liz) if entry.organization == "hospital-b"]
-    doctor = harness.b.staff["clinician"].principal
-    assert {(entry.actor, entry.basis) for entry in reads} == {(doctor, "consent")}
+    assert {(entry.actor, entry.basis) for entry in reads} == {
+        (doctor, "consent"),
+        (gateway, "consent"),
+    }
     assert (await harness.a.get(harness.a.runner.url + INCOMING, who="clinician")).status == 403
     harness.b.staff = {**harness.b.staff, "liz": wallet}
     own = INCOMING.replace("hospital-b", "hospital-a")

@@ -27,3 +27,11 @@ def test_hospital_b_reads_the_chart_of_a_patient_without_keys(tmp_path):
             assert f'"resourceType":"{kind}"' in chart
         changed = "medlock access decide $REQUEST --permit --days 1 --as auditor-a"
         assert "only on its own terms" in shell.run(changed)
+
+
+def test_an_allergy_reaches_the_receivers_own_chart(tmp_path):
+    blocks = console_blocks((ROOT / "docs" / "transfer-tutorial.md").read_text("utf-8"))
+    with document_shell(blocks, tmp_path, tls=False) as shell:
+        for block in blocks[1:-1]:
+            shell.check(block)
+        assert shell.variables["OTHER"] == shell.variables["PATIENT"]

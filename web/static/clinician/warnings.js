@@ -1,6 +1,6 @@
 /** Words the causes for which a record or a list may be incomplete. */
 
-import { html } from "../lib/ui.js";
+import { href, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { all } from "../record/values.js";
 import { EntryLinks } from "./inbox-links.js";
@@ -9,7 +9,9 @@ import { EntryLinks } from "./inbox-links.js";
 const CAUSES = "urn:medlock:incomplete";
 const EXTENSION = "urn:medlock:extension:";
 /** These have a sentence of their own. Any other warning counts as `unavailable`. */
-const WORDED = ["unchecked", "linked-id", "other-authors"];
+const WORDED = ["unchecked", "linked-id", "other-authors", "other-patient", "unidentified"];
+/** The sentences of these come from the warnings' extensions. */
+const NAMING_MEMBERS = ["unchecked", "other-patient", "unidentified"];
 
 /** Returns the issues of a Bundle's OperationOutcomes. @param {any} bundle */
 export const issuesIn = (bundle) =>
@@ -39,15 +41,19 @@ export function namedIn(issues, name) {
   return /** @type {string[]} */ ([...new Set(values)]);
 }
 
-/** @param {{session: Session, causes: string[], issues: any[]}} props */
-export function RecordWarnings({ session, causes, issues }) {
+/** @param {{session: Session, causes: string[], issues: any[], purpose: string}} props */
+export function RecordWarnings({ session, causes, issues, purpose }) {
   const entries = namedIn(issues, "inbox-entry");
   const sentences = causes
-    .filter((cause) => cause !== "unchecked")
+    .filter((cause) => !NAMING_MEMBERS.includes(cause))
     .map((cause) => t(`clinician.read.causes.${cause}`));
   for (const member of namedIn(issues, "unchecked-at"))
     sentences.push(t("record.unchecked_at", { member: session.nameOf(member) }));
+  const unidentified = issues.filter((issue) => causesOf([issue]).includes("unidentified"));
+  for (const member of namedIn(unidentified, "shared-by"))
+    sentences.push(t("clinician.read.unidentified", { member: session.nameOf(member) }));
   return html`
+    ${namedIn(issues, "other-patient").map((patient) => html`<${OtherPatient} ...${{ session, patient, issues, purpose }} />`)}
     ${sentences.map((sentence) => html`<p class="notice bad">${sentence}</p>`)}
     ${
       entries.length > 0 &&
@@ -57,4 +63,16 @@ export function RecordWarnings({ session, causes, issues }) {
       </div>`
     }
   `;
+}
+
+/** @param {{session: Session, patient: string, issues: any[], purpose: string}} props */
+function OtherPatient({ session, patient, issues, purpose }) {
+  const naming = issues.filter((issue) => namedIn([issue], "other-patient").includes(patient));
+  const member = session.nameOf(namedIn(naming, "shared-by")[0]);
+  return html`<div class="notice bad">
+    <p>${t("clinician.read.other_patient", { member })}</p>
+    <a class="button" href=${href("clinician/read", { patient, purpose })}
+      >${t("clinician.read.open_other", { member })}</a
+    >
+  </div>`;
 }

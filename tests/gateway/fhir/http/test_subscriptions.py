@@ -219,7 +219,7 @@ async def test_refuses_what_it_cannot_honor(ward: Ward) -> None:
         {"header": ["A: b"] * 17},
     ]
     criteria = [
-        *("Encounter", "?", "?status=final", "Nothing?", "Encounter/1?", "Binary?", "Consent?"),
+        *("?", "?status=final", "Nothing?", "Encounter/1?", "Binary?", "Consent?status=active"),
         *("Practitioner?", "?_type=Encounter,Location", "Encounter?_type=Condition"),
         *("Encounter?unknown=1", "Encounter?status=", "Encounter?date=soon", "Encounter?%ff=1"),
         *("Encounter?patient.name=Liz", "Patient?_has:Encounter:patient:status=finished"),
@@ -468,3 +468,26 @@ async def test_is_in_the_capability_statement(harness: Harness) -> None:
     (found,) = [row for row in statement["rest"][0]["resource"] if row["type"] == "Subscription"]
     codes = {interaction["code"] for interaction in found["interaction"]}
     assert codes == {"create", "read", "delete", "search-type"}
+
+
+async def test_tells_of_a_stay_that_ended_during_an_outage(ward: Ward) -> None:
+    await ward.subscribe()
+    await ward.b.stop()
+    result = await ward.write(observation(f"Patient/{ward.liz.hex()}"))
+    await ward.write(result | {"status": "amended"})
+    stay = await ward.write(encounter(ward.liz))
+    await ward.write(stay | {"status": "finished"})
+    async with ward.restarted():
+        await ward.told_of(updated(stay))
+        found = await ward.get(f"/Encounter?_lastUpdated=ge{updated(stay)}")
+    assert ward.told[0] == updated(stay), "a replaced record of another type is no match"
+    assert [visit["status"] for visit in found.resources] == ["finished"]
+
+
+async def test_takes_the_standard_forms_and_says_how_to_change_one(ward: Ward) -> None:
+    contact = [{"system": "email", "value": "interfaces@hospital.example"}]
+    path = await ward.subscribe(criteria="Encounter", contact=contact)
+    await ward.told_of(await ward.admit())
+    refused = await ward.b.put(path, (await ward.get(path)).document, who="service")
+    assert refused.status == 405
+    assert "create a new Subscription" in refused.issue["diagnostics"]
