@@ -1,4 +1,4 @@
-"""How a hospital grades its patients against another hospital's question."""
+"""How a hospital compares its patients with those that another hospital asks for or shares."""
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -58,6 +58,36 @@ def shares_a_name(sought: Demographics, record: Demographics) -> bool:
     return _are_alike(ours, _first_names(record).union(spellings(record.families)))
 
 
+def may_be_same(ours: Described, theirs: Described) -> bool:
+    """Returns whether two Patients may describe one person. The family name may be a near miss. The
+    given name may not, because twins' names often are."""
+    first, second = ours.person, theirs.person
+    if first.birth_date != second.birth_date or "gender" in contradictions(first, second):
+        return False
+    has_family = _are_alike(spellings(first.families), spellings(second.families))
+    if not has_family and not _has_all_family_words(ours, theirs):
+        return False
+    return any(_has_given_names(name, second) for name in _by_name(first))
+
+
+def _has_given_names(person: Demographics, other: Demographics) -> bool:
+    """Returns whether the given names agree, although either side may have only some of them."""
+    if not person.givens or not other.givens:
+        return True
+    person, variants = _aligned(person, [other])
+    return any(
+        not _further_names_differ(person, [variant])
+        and (_goes_by(person, variant) or _goes_by(variant, person))
+        for variant in variants
+    )
+
+
+def _goes_by(person: Demographics, other: Demographics) -> bool:
+    """Returns whether the first given name of `person` is one of `other`, or its first initial."""
+    initials = {name[:1] for name in spellings(other.givens[:1])}
+    return not initials.union(spellings(other.givens)).isdisjoint(spellings(person.givens[:1]))
+
+
 def _is_near(sought: Described, records: Sequence[Described], systems: Collection[str]) -> bool:
     """Returns whether a typing error or a changed family name can explain the differences. What
     tells namesakes and twins apart still counts: the sex, numbers and further given names."""
@@ -82,9 +112,11 @@ def _has_near_name(sought: Described, record: Described) -> bool:
         return True
     if _are_alike(given, their_family) and _are_alike(family, their_given):
         return True
-    if not _has_first_name(sought.person, record.person):
-        return False
-    pairs = product(_family_words(sought), _family_words(record))
+    return _has_first_name(sought.person, record.person) and _has_all_family_words(sought, record)
+
+
+def _has_all_family_words(first: Described, second: Described) -> bool:
+    pairs = product(_family_words(first), _family_words(second))
     return any(ours <= theirs or theirs <= ours for ours, theirs in pairs)
 
 

@@ -22,11 +22,11 @@ type _Element = dict[str, Any]
 @dataclass(frozen=True, slots=True, repr=False)
 class Question:
     """The person who is `sought`, once for each name, and the `text` that describes them to the
-    asked members. `is_cut` says that further names or identifiers were left out."""
+    asked members. If there were too many, `cut` says what was sent, such as "4 of 6 names"."""
 
     sought: tuple[Described, ...]
     text: str
-    is_cut: bool
+    cut: tuple[str, ...]
 
 
 def question_of(resource: Value, at_ms: int, names_max: int = QUESTION_NAMES_MAX) -> Question:
@@ -55,8 +55,12 @@ def question_of(resource: Value, at_ms: int, names_max: int = QUESTION_NAMES_MAX
     raw = canonical(patient)
     if len(raw) > QUESTION_BYTES_MAX or any(excess(variant, at_ms) for variant in variants):
         raise _unusable("the names and identifiers are too long", "name")
-    is_cut = len(names) > names_max or len(identifiers) > IDENTIFIERS_MAX
-    return Question(sought, raw.decode(), is_cut)
+    cut = []
+    if len(names) > names_max:
+        cut.append(f"{names_max} of {len(names)} names")
+    if len(identifiers) > IDENTIFIERS_MAX:
+        cut.append(f"{IDENTIFIERS_MAX} of {len(identifiers)} identifiers")
+    return Question(sought, raw.decode(), tuple(cut))
 
 
 def _usable_names(patient: _Element, at_ms: int) -> list[_Element]:

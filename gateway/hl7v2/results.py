@@ -355,11 +355,15 @@ def add_document(builder: Builder, message: Message) -> None:
     (number, key), (parent, parent_key) = _document_number(txa, 12), _document_number(txa, 13)
     required(number, txa, 12, "document number")
     files = _Files(builder, key)
-    lines, names = [], []
+    subjects = {identity(obx.field(3)) for obx in message.all("OBX") if obx.value(2) != "ED"}
+    lines: list[str] = []
+    names: list[str] = []
     for result in message.groups("OBX"):
         if not files.add(result.header) and result.header.value(11) not in _WITHDRAWN:
-            names.append(datatypes.label(result.header.field(3)))
-            lines.append(document_line(builder, result))
+            name = datatypes.label(result.header.field(3))
+            is_new_subject = len(subjects) > 1 and names[-1:] != [name]
+            names.append(name)
+            lines.append(document_line(builder, result, is_new_subject=is_new_subject))
         lines += [nte.text(3, lines=True) for nte in result.all("NTE")]
     if (text := "\n".join(lines)).strip():
         title = ", ".join(dict.fromkeys(filter(None, names)))

@@ -39,9 +39,10 @@ def result_value(builder: Builder, result: Message) -> Element:
     return {"valueString": text}
 
 
-def document_line(builder: Builder, result: Message) -> str:
+def document_line(builder: Builder, result: Message, *, is_new_subject: bool) -> str:
     """Returns a `result` as a line of a document. Any value but text means nothing without its
-    name. Call it only for a file (ED) that does not decode."""
+    name, and neither does a short text (ST) that begins a new subject. A file (ED) comes here only
+    if it does not decode."""
     obx = result.header
     kind, value = obx.value(2), result_text(result)
     if kind in CODED:
@@ -54,7 +55,8 @@ def document_line(builder: Builder, result: Message) -> str:
     if unit := datatypes.unit_name(obx.field(6)):
         value = f"{value} {unit}"
     name = datatypes.label(obx.field(3))
-    return f"{name}: {value}" if name and kind not in (*LINES, "ST", "") else value
+    is_named = is_new_subject if kind == "ST" else kind not in (*LINES, "")
+    return f"{name}: {value}" if name and is_named else value
 
 
 def result_text(result: Message) -> str:

@@ -28,7 +28,8 @@ from gateway.core.chain import Chain
 from gateway.core.contents import WHOLE_BYTES_MAX, Contents, Sealed, ciphertexts, name_of
 from gateway.core.errors import ReadError, Unavailable
 from gateway.database import Rows, cursors
-from gateway.fhir.demographics import demographics_of
+from gateway.fhir.demographics import Demographics, demographics_of
+from gateway.fhir.grades import Described
 from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.meta import is_ledgers, with_meta, with_origin
 from gateway.fhir.names import source_of
@@ -294,6 +295,12 @@ class RecordIndex:
                 for record, known in self._index.known(rows, records).items()
                 if known.searchable and resource_type in {None, known.type}
             }
+
+    def described(self, record: bytes, person: Demographics) -> Described:
+        """Returns `person` with the family names of their Patient `record`, as they are written.
+        Does not check permissions."""
+        entry = self.entries([record]).get(record)
+        return Described(person, () if entry is None else entry.strings.get("family", ()))
 
     def own_of_type(self, patients: Collection[bytes], resource_type: str) -> list[bytes]:
         """Returns the IDs of the records of one resource type that this organization wrote about

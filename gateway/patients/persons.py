@@ -32,7 +32,7 @@ _SIMILARITY: Final = 1
 _CORRECTED: Final = 2
 _RETIRED: Final = 3
 _BORN: Final = 4
-_OTHERS_SIMILARITY: Final = 5
+_OTHERS_BORN: Final = 5
 """The only kind of term for a Patient that another author wrote."""
 CORRECTIONS_MAX: Final = 1_024
 """The maximum number of changes of personal details remembered per Patient record. The oldest are
@@ -68,14 +68,13 @@ def _terms_of(entry: PatientEntry) -> Iterator[tuple[int, str]]:
     """Yields the kind and text of each term by which `entry` is found. If these change, increment
     the search index's version, because its rebuild stores every Patient again."""
     person = entry.person
+    if len(person.birth_date) == len("1970-01-01"):
+        yield _BORN if entry.is_ours else _OTHERS_BORN, person.birth_date
     if not entry.is_ours:
-        yield from ((_OTHERS_SIMILARITY, key) for key in person.similarity_keys())
         return
     yield from ((_NUMBER, number) for number in person.numbers)
     yield from ((_RETIRED, number) for number in person.former)
     yield from ((_SIMILARITY, key) for key in person.similarity_keys())
-    if person.birth_date:
-        yield _BORN, person.birth_date
     if entry.corrections:
         yield _CORRECTED, ""
 
@@ -169,9 +168,9 @@ class Persons:
         """Returns this organization's Patient records with this birth date."""
         return self._with_term(_BORN, birth_date)
 
-    def others_like(self, owner: bytes) -> list[tuple[PatientEntry, PatientEntry]]:
+    def others_born_with(self, owner: bytes) -> list[tuple[PatientEntry, PatientEntry]]:
         """Pairs each of this organization's Patient records for `owner` with those of other authors
-        that have the same family name and birth date."""
+        that have the same full birth date."""
         # The `+ 0` keeps the planner from reading every term of that kind.
         others = self._entries(
             "SELECT DISTINCT p.tag, p.sealed FROM person own "
@@ -179,16 +178,13 @@ class Persons:
             "WHERE own.owner = ? AND ours.tag = own.tag AND ours.kind + 0 = ? "
             "AND theirs.kind = ? AND theirs.term = ours.term AND p.tag = theirs.tag",
             self._tag(owner),
-            _SIMILARITY,
-            _OTHERS_SIMILARITY,
+            _BORN,
+            _OTHERS_BORN,
         )
         if not others:
             return []
-        return [
-            (own, other)
-            for own, other in product(self._own_entries(owner), others)
-            if set(own.person.similarity_keys()).intersection(other.person.similarity_keys())
-        ]
+        pairs = product(self._own_entries(owner), others)
+        return [pair for pair in pairs if pair[0].person.birth_date == pair[1].person.birth_date]
 
     def others_of(self, owner: bytes) -> list[PatientEntry]:
         """Returns the Patient records for `owner` that other authors wrote."""

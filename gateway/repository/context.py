@@ -187,8 +187,15 @@ class Context:
         self, permissions: Permissions, patients: Collection[bytes], unidentified: Iterable[bytes]
     ) -> None:
         """Warns if one of `patients` may have another member's chart under an ID of its own."""
+        if self.requester.purpose == EMERGENCY_PURPOSE:
+            # A transfer covers only ordinary treatment, for which this reader can read too.
+            treating = replace(self.requester, purpose="TREAT")
+            chain = self.store.chain
+            permissions = Permissions(
+                permissions.state, treating, chain.member, chain.next_block_ms()
+            )
         persons, omitted = self.store.persons, self.omitted
-        omitted.other_patients |= other_patients(persons, permissions, patients)
+        omitted.other_patients |= other_patients(self.store.record_index, permissions, patients)
         omitted.unidentified |= unidentified_senders(persons, permissions, patients, unidentified)
 
     def _note_unstored(self, permissions: Permissions, patients: Iterable[bytes]) -> None:

@@ -9,6 +9,7 @@ import asyncio
 import logging
 import sys
 from functools import partial
+from itertools import batched
 from typing import Final
 
 from gateway.core.errors import Denied, Erased, TooLarge, Unknown
@@ -22,6 +23,7 @@ from gateway.repository.context import Context
 from gateway.repository.search_results import open_and_index
 from gateway.repository.store import ResourceStore
 from ledger.access.consents import listed_consents
+from ledger.access.decision import first_written_ms
 from ledger.actions import Action
 from ledger.identity.links import person_of
 from ledger.ids import grantee_of, owner_of
@@ -33,6 +35,8 @@ from node.containment import in_short, is_local
 _LOG: Final = logging.getLogger("medlock.gateway")
 RETRY_S_MIN: Final = 1.0
 RETRY_S_MAX: Final = 60.0
+BATCH_RECORDS: Final = 128
+"""How many records are read in one step of the search for a Patient."""
 READS_MAX: Final = 4
 """How many patients' records are fetched at once."""
 
@@ -123,24 +127,29 @@ class IncomingPatients:
         self._running.remove(patient)
 
     async def _read(self, patient: bytes) -> None:
-        chain, unidentified = self._chain, self._store.unidentified
-        gateway = Requester(chain.wallet.principal, "TREAT")
-        context = Context(self._store, Caller(gateway, is_service=True))
-        ids = await chain.in_thread(partial(self._ids_if_open, patient))
+        ids = await self._chain.in_thread(partial(self._ids_if_open, patient))
         self._shared |= dict.fromkeys(ids, patient)
         if not ids:
             self._shared = {key: value for key, value in self._shared.items() if value != patient}
         for linked in ids:
-            records, is_known = await chain.in_thread(partial(self._wanted, context, linked))
-            if not records:
-                continue
-            if not is_known:
-                unidentified.add(patient)
+            await self._read_details(patient, linked)
+
+    async def _read_details(self, patient: bytes, linked: bytes) -> None:
+        """Reads the Patient under `linked`, which is one of the IDs of `patient`."""
+        chain = self._chain
+        gateway = Requester(chain.wallet.principal, "TREAT")
+        context = Context(self._store, Caller(gateway, is_service=True))
+        records, is_known = await chain.in_thread(partial(self._wanted, context, linked))
+        if records and not is_known:
+            self._store.unidentified.add(patient)
+        for batch in batched(records, BATCH_RECORDS, strict=False):
             while not chain.can_commit():  # noqa: ASYNC110 - the node has no event for it
                 await asyncio.sleep(READY_POLL_S)
             async with self._reads:
-                await open_and_index(context, records)
+                await open_and_index(context, batch)
             context.omitted.raise_if_unavailable()
+            if await chain.in_thread(partial(self._known, context, linked)):
+                return
 
     def _ids_if_open(self, patient: bytes) -> tuple[bytes, ...]:
         with self._chain.snapshot() as state:
@@ -148,13 +157,17 @@ class IncomingPatients:
 
     def _wanted(self, context: Context, patient: bytes) -> tuple[list[bytes], bool]:
         """Returns the records to read, and whether a Patient is known already. A record's type is
-        encrypted, so it takes all of them to find the first one. Blocking."""
+        encrypted, so until then any may be one, and the oldest is the likeliest. Blocking."""
         try:
             missing = context.missing(patient)
         except Denied, Erased, TooLarge, Unknown:
             return [], False
-        known = {entry.record for entry in self._store.persons.others_of(patient)}
-        readable = set(filter(context.may_read, known))
-        if readable:
-            return [record for record in missing if record in readable], True
-        return list(missing), False
+        if known := self._known(context, patient):
+            return [record for record in missing if record in known], True
+        with self._chain.snapshot() as state:
+            return sorted(missing, key=partial(first_written_ms, state)), False
+
+    def _known(self, context: Context, patient: bytes) -> set[bytes]:
+        """Returns the other authors' Patients that the gateway has read and still may. Blocking."""
+        records = (entry.record for entry in self._store.persons.others_of(patient))
+        return set(filter(context.may_read, records))

@@ -59,10 +59,10 @@ def unchecked_at(members: Iterable[str]) -> Issue:
 
 def _other_patient(patient: bytes, member: str) -> Issue:
     text = (
-        f"{member} shares records of a patient with this name and birth date, Patient/"
-        f"{patient.hex()}, which were not searched"
+        f"{member} shares records of Patient/{patient.hex()}, whose name and birth date fit this "
+        "patient; they were not searched"
     )
-    fix = "check that this is the same person, and read that patient's $everything"
+    fix = "check that this is the same person, and read that patient's $everything for TREAT"
     warning = incomplete("other-patient", text, fix, "http.query")
     return replace(warning, members=(("shared-by", member),), other_patients=(patient,))
 

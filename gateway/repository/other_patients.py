@@ -7,7 +7,8 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 
 from gateway.core.errors import ReadError
-from gateway.fhir.demographics import contradictions
+from gateway.fhir.grades import may_be_same, shares_a_name
+from gateway.index.record_index import RecordIndex
 from gateway.patients.persons import Persons
 from gateway.records.permissions import Permissions
 from ledger import queries
@@ -17,15 +18,18 @@ from ledger.ids import owner_of
 
 
 def other_patients(
-    persons: Persons, permissions: Permissions, patients: Collection[bytes]
+    index: RecordIndex, permissions: Permissions, patients: Collection[bytes]
 ) -> dict[bytes, str]:
     """Returns the pseudonyms, other than `patients`, under which a member has written a Patient
     that fits one of this hospital's own for `patients`, each with that member. Blocking."""
     found = {}
     for patient in patients:
-        for own, other in persons.others_like(patient):
+        for own, other in index.persons.others_born_with(patient):
             pseudonym = owner_of(other.record)
-            if pseudonym in patients or contradictions(own.person, other.person):
+            if pseudonym in patients or not shares_a_name(own.person, other.person):
+                continue
+            ours = index.described(own.record, own.person)
+            if not may_be_same(ours, index.described(other.record, other.person)):
                 continue
             # The warning tells something of both Patients, so the reader must be able to read both.
             with suppress(ReadError):

@@ -241,7 +241,7 @@ def test_the_receivers_own_chart_leads_to_the_allergy(
     wait(consortium.wait_for_agreement())
     doctor = consortium.new_staff("clinician", "hospital-b")
     page = devices.open(doctor, "clinician/open?number=B-77&system=urn:example:hospital-b:mrn")
-    shows(page, "Hospital A shares the record of a patient with this name and date of birth")
+    shows(page, "Hospital A shares the record of a patient with this date of birth")
     expect(page.get_by_role("main")).not_to_contain_text("Penicillin G")
     check(page)
     go(page, "Open Hospital A's record")

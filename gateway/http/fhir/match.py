@@ -8,7 +8,7 @@ from chain.errors import Rejected
 from client.fhir_json import Number, Value
 from gateway.fhir.names import Member, Resource, reference_to
 from gateway.fhir.outcome import FhirProblem, Issue, incomplete, outcome, problem
-from gateway.fhir.questions import IDENTIFIERS_MAX, QUESTION_NAMES_MAX, question_of
+from gateway.fhir.questions import QUESTION_NAMES_MAX, question_of
 from gateway.fhir.search.query import PARAMETERS_MAX
 from gateway.http.fhir.context import RequestContext, as_resource
 from gateway.http.fhir.reads import unknown_parameter
@@ -56,7 +56,7 @@ async def match(context: RequestContext) -> Resource:
         if error.code in _USED_UP:
             raise _refusal(429, error) from None
         raise
-    left_out = [_left_out(names_max)] if question.is_cut else []
+    left_out = [_left_out(part) for part in question.cut]
     return _bundle(context, answered, sent, left_out)
 
 
@@ -139,11 +139,8 @@ def _entry(context: RequestContext, member: str, hit: Hit) -> Value:
     return {"fullUrl": url_of(context.caller.base, patient), "resource": patient, "search": search}
 
 
-def _left_out(names_max: int) -> Issue:
-    text = (
-        f"only the first {names_max} name(s) and {IDENTIFIERS_MAX} identifiers were asked for, so "
-        "a hospital may know this person by another"
-    )
+def _left_out(part: str) -> Issue:
+    text = f"only the first {part} were sent, so a hospital may know this person by another"
     return incomplete("left-out", text, "ask again with the others", "Patient")
 
 

@@ -129,12 +129,8 @@ class Answerer:
         if all(is_restricted(state, visit) for visit in visits):
             return []
         return [
-            Described(person, self._written_families(record))
+            self._store.record_index.described(record, person)
             for owner in ids
             for record, person in self._store.persons.patients_of(owner)
             if not is_restricted(state, record)
         ]
-
-    def _written_families(self, record: bytes) -> tuple[str, ...]:
-        entry = self._store.record_index.entries([record]).get(record)
-        return () if entry is None else entry.strings.get("family", ())

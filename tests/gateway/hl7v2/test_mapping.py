@@ -567,3 +567,10 @@ def test_a_document_names_each_value_that_is_not_text(obx, line, warnings) -> No
     data = frame("MDM^T02", TXA, f"OBX|1|{obx}")
     assert contents(Store(data)) == [line.encode()]
     assert [warning.code for warning in converted(data).warnings] == warnings
+
+
+def test_a_short_text_is_named_unless_the_whole_document_is_that_text() -> None:
+    lines = ["OBX|1|ST|L^Letter||Dear colleague", "OBX|2|ST|L^Letter||She is well."]
+    assert contents(Store(frame("MDM^T02", TXA, *lines))) == [b"Dear colleague\nShe is well."]
+    form = frame("MDM^T02", TXA, *lines, "OBX|3|ST|P^Pregnant||No")
+    assert contents(Store(form)) == [b"Letter: Dear colleague\nShe is well.\nPregnant: No"]

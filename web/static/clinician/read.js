@@ -73,7 +73,7 @@ export function Read({ session, patient, query, Frame = Page }) {
   // The emergency link is outside the page content, so that it remains if reading fails.
   return html`
     <${Frame} title=${t("clinician.read.title")} answer=${answer} load=${load}>
-      <${RecordWarnings} ...${{ session, causes, issues, purpose }} />
+      <${RecordWarnings} ...${{ session, causes, issues }} />
       ${query.card === "old" && html`<p class="notice warning">${t("clinician.read.old_card")}</p>`}
       ${load.data?.isPartial && !isEmergency && html`<p class="notice warning">${t("clinician.read.partial")}</p>`}
       ${

@@ -41,8 +41,8 @@ export function namedIn(issues, name) {
   return /** @type {string[]} */ ([...new Set(values)]);
 }
 
-/** @param {{session: Session, causes: string[], issues: any[], purpose: string}} props */
-export function RecordWarnings({ session, causes, issues, purpose }) {
+/** @param {{session: Session, causes: string[], issues: any[]}} props */
+export function RecordWarnings({ session, causes, issues }) {
   const entries = namedIn(issues, "inbox-entry");
   const sentences = causes
     .filter((cause) => !NAMING_MEMBERS.includes(cause))
@@ -53,7 +53,7 @@ export function RecordWarnings({ session, causes, issues, purpose }) {
   for (const member of namedIn(unidentified, "shared-by"))
     sentences.push(t("clinician.read.unidentified", { member: session.nameOf(member) }));
   return html`
-    ${namedIn(issues, "other-patient").map((patient) => html`<${OtherPatient} ...${{ session, patient, issues, purpose }} />`)}
+    ${namedIn(issues, "other-patient").map((patient) => html`<${OtherPatient} ...${{ session, patient, issues }} />`)}
     ${sentences.map((sentence) => html`<p class="notice bad">${sentence}</p>`)}
     ${
       entries.length > 0 &&
@@ -65,13 +65,13 @@ export function RecordWarnings({ session, causes, issues, purpose }) {
   `;
 }
 
-/** @param {{session: Session, patient: string, issues: any[], purpose: string}} props */
-function OtherPatient({ session, patient, issues, purpose }) {
+/** @param {{session: Session, patient: string, issues: any[]}} props */
+function OtherPatient({ session, patient, issues }) {
   const naming = issues.filter((issue) => namedIn([issue], "other-patient").includes(patient));
   const member = session.nameOf(namedIn(naming, "shared-by")[0]);
   return html`<div class="notice bad">
     <p>${t("clinician.read.other_patient", { member })}</p>
-    <a class="button" href=${href("clinician/read", { patient, purpose })}
+    <a class="button" href=${href("clinician/read", { patient })}
       >${t("clinician.read.open_other", { member })}</a
     >
   </div>`;

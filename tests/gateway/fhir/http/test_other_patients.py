@@ -15,7 +15,14 @@ from ledger.state import decoded
 from tests.gateway.epcis.epcis_client import receiving
 from tests.gateway.fhir.http.outcomes import causes
 from tests.gateway.harness import Hospitals
-from tests.gateway.http.harness import NO_WAITING, hospital, patient, served
+from tests.gateway.http.harness import (
+    NO_WAITING,
+    hospital,
+    observation,
+    patient,
+    served,
+    transaction,
+)
 from tests.gateway.http.helpers import erase, transfer
 from tests.support.waiting import async_until
 
@@ -97,6 +104,7 @@ async def test_namesakes_are_both_named_and_nobody_else_is(harness):
     namesakes = [await register(harness.a, number) for number in "12"]
     others = [
         await register(harness.a, "twin", given="Hope"),
+        await register(harness.a, "twin with a longer name", given="Gracelyn"),
         await register(harness.a, "man", gender="male"),
         await register(harness.a, "older", birthDate="1950-05-17"),
     ]
@@ -127,6 +135,30 @@ async def test_a_reader_who_may_no_longer_read_her_is_not_told(harness, end):
         builder.grant_consent(grace, harness.b.staff["clinician"].principal, Provision("deny"))
         await harness.finish(builder)
     assert causes(await harness.b.get(f"/AllergyIntolerance?patient={own['id']}")) == []
+
+
+async def test_a_part_of_the_family_name_is_enough(harness):
+    name = [{"family": "Okafor Adeyemi", "given": ["Grace"]}]
+    grace = pseudonym((await harness.a.post("/Patient", patient("Okafor", name=name))).document)
+    await transfer(harness, grace)
+    assert await pointed_to(harness, await register(harness.b)) == {grace}
+
+
+async def test_an_emergency_read_of_the_own_chart_is_warned_too(harness):
+    grace, own = pseudonym(await register(harness.a)), await register(harness.b)
+    await transfer(harness, grace)
+    assert await pointed_to(harness, own, headers={"Purpose-Of-Use": "ETREAT"}) == {grace}
+    assert await pointed_to(harness, own, headers={"Purpose-Of-Use": "HPAYMT"}) == set()
+
+
+async def test_the_gateway_stops_reading_a_long_chart_at_its_patient(harness):
+    grace, own = pseudonym(await register(harness.a)), await register(harness.b)
+    harness.clock.now_s += 1
+    results = [observation(f"Patient/{grace.hex()}")] * 3 * incoming.BATCH_RECORDS
+    assert (await harness.a.post("", transaction(*results))).status == 200
+    await transfer(harness, grace)
+    assert await pointed_to(harness, own) == {grace}
+    assert len(harness.accesses(grace)) == 1
 
 
 async def test_a_name_that_is_corrected_after_the_transfer_counts(harness):

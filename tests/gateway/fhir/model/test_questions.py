@@ -5,7 +5,7 @@ import json
 import pytest
 
 from gateway.fhir.demographics import demographics_of
-from gateway.fhir.grades import Described, grade, shares_a_name
+from gateway.fhir.grades import Described, grade, may_be_same, shares_a_name
 from gateway.fhir.outcome import FhirProblem
 from gateway.fhir.questions import question_of
 
@@ -248,6 +248,33 @@ def test_a_long_question_keeps_its_first_usable_names_and_identifiers(names_max)
     question = question_of(resource, NOW_MS, names_max)
     sent = json.loads(question.text)
     assert (sent["name"], sent["identifier"]) == (names[:names_max], numbers[:4])
-    assert question.is_cut
-    assert not question_of(sent, NOW_MS, names_max).is_cut
-    assert not question_of(ANNA | unusable, NOW_MS, names_max).is_cut
+    assert question.cut == (f"{names_max} of 50 names", "4 of 5 identifiers")
+    assert not question_of(sent, NOW_MS, names_max).cut
+    assert not question_of(ANNA | unusable, NOW_MS, names_max).cut
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "expected"),
+    [
+        ("Grace/Okafor", "GRACE/Okafor", True),
+        ("Grace/Okafor", "Grace Ada/Okafor", True),
+        ("G/Okafor", "Grace/Okafor", True),
+        ("/Okafor", "Grace/Okafor", True),
+        ("Ada/Okafor", "Grace Ada/Okafor", True),
+        ("Mary Ann/Okafor", "Maryann/Okafor", True),
+        ("Grace/Okafur", "Grace/Okafor", True),
+        ("Ana/Cole", "Ana/Cole Soto", True),
+        ("Ana/Cole", "Ana/Soto", False),
+        ("Emma Rose/Walsh", "Olivia Rose/Walsh", False),
+        ("Claire M/Dubois", "Sophie M/Dubois", False),
+        ("Sara A/Khan", "Aisha/Khan", False),
+        ("Maria Jose/Reyes", "Maria Luisa/Reyes", False),
+        ("Ann/Li", "Anna/Li", False),
+        ("Jayden/Cole", "Kayden/Cole", False),
+    ],
+)
+def test_two_hospitals_patients_may_be_one_person_but_not_twins(ours, theirs, expected):
+    first, second = described(person(ours)), described(person(theirs))
+    assert may_be_same(first, second) == may_be_same(second, first) == expected
+    for other in ({"sex": "male"}, {"born": "1980-05-18"}):
+        assert not may_be_same(first, described(person(theirs, **other)))
