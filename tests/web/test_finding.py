@@ -230,9 +230,10 @@ def test_a_question_that_is_refused_says_why_and_shows_no_earlier_hits(devices: 
     shows(page, "Enter the date of birth, and either")
     expect(rows).to_have_count(0)
     page.get_by_label("Given names").fill("Amara")
+    page.get_by_label("Born on").fill("1990-06-14")
     page.get_by_label("Treatment:").check()
     press(page, "Ask")
-    shows(page, "Choose one to three hospitals")
+    expect(rows).to_have_count(1)  # Without a choice, the only other hospital is asked.
 
 
 def test_a_hospital_that_is_down_is_never_not_found(

@@ -233,6 +233,8 @@ def test_the_receivers_own_chart_leads_to_the_allergy(
 
     allergy = {"resourceType": "AllergyIntolerance", "id": str(uuid4())}
     allergy |= {"code": {"text": "Penicillin G"}, "patient": {"reference": f"urn:uuid:{grace_id}"}}
+    system = "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical"
+    allergy["clinicalStatus"] = {"coding": [{"system": system, "code": "active"}]}
     grace = registered("hospital-a", "A-31", allergy)
     consortium.do(
         "demo-doctor", "patient", "transfer", grace, "--to", "hospital-b", "--reason", "x"

@@ -81,7 +81,7 @@ class Membership(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        parameters = Parameters()
+        parameters = Parameters(rules_version=3)
         members = tuple(map(organization, MEMBERS))
         genesis = Genesis("net", START_MS, parameters, members, FOUNDERS[0])
         self.harness = Harness(parameters)

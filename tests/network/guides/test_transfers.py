@@ -1,5 +1,7 @@
 """Runs the guide to transfers and consent at the desk against real nodes."""
 
+import sysconfig
+
 import pytest
 
 from testnet.transcript import console_blocks
@@ -32,6 +34,7 @@ def test_hospital_b_reads_the_chart_of_a_patient_without_keys(tmp_path):
 def test_an_allergy_reaches_the_receivers_own_chart(tmp_path):
     blocks = console_blocks((ROOT / "docs" / "transfer-tutorial.md").read_text("utf-8"))
     with document_shell(blocks, tmp_path, tls=False) as shell:
+        shell.path += f":{sysconfig.get_path('scripts')}"  # It has mllp_send.
         for block in blocks[1:-1]:
             shell.check(block)
         assert shell.variables["OTHER"] == shell.variables["PATIENT"]
