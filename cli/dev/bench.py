@@ -43,8 +43,8 @@ from node.operator.errors import RequestRejected
 @click.option(
     "--database",
     metavar="URL",
-    help="With --resources-to, use this empty PostgreSQL database instead of SQLite. The tables "
-    "stay in it, so drop it afterward.",
+    help="With --resources-to or --users, use this empty PostgreSQL database instead of SQLite. "
+    "The tables stay in it, so drop it afterward.",
 )
 @click.option(
     "--entries-to",
@@ -75,6 +75,16 @@ from node.operator.errors import RequestRejected
     "--packs-among",
     type=click.IntRange(1_000, 100_000_000),
     help="Benchmark only a scan and a rebuild of the supply view, among this many packs.",
+)
+@click.option(
+    "--users",
+    type=click.IntRange(1, 100),
+    help="Benchmark only the FHIR API of one node, with this many users at once.",
+)
+@click.option(
+    "--other-users",
+    type=click.IntRange(1, 16),
+    help="Benchmark only HL7 v2, goods, summaries, apps and other hospitals, with this many users.",
 )
 @click.option(
     "--bulk", is_flag=True, help="Benchmark only bulk writes, and other requests during an import."
@@ -117,8 +127,8 @@ def bench(
     needs_whole = grow_to or items_to or plots or (bundles and "bulk" not in chosen)
     if len(chosen) > 1 or (chosen and needs_whole):
         raise click.UsageError("these options select different benchmarks, and cannot be combined")
-    if database is not None and "resources_to" not in chosen:
-        raise click.UsageError("--database requires --resources-to")
+    if database is not None and chosen.keys().isdisjoint({"resources_to", "users"}):
+        raise click.UsageError("--database requires --resources-to or --users")
     varied = [read_bundle(path) for path in bundles] or [sample_bundle()]
     if chosen:
         inputs = Inputs(scale, varied, database, import_folder, print_progress)

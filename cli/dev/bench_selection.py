@@ -7,11 +7,13 @@ from typing import Any
 
 from testnet.bench import main
 from testnet.bench.bulk import bulk_figures
+from testnet.bench.fhir_users import fhir_user_figures
 from testnet.bench.figure import Figure, Progress
 from testnet.bench.finding import measure_finding
 from testnet.bench.importing import Importer
 from testnet.bench.indexing import large_index_figures
 from testnet.bench.machine import cores
+from testnet.bench.other_users import other_user_figures
 from testnet.bench.packs import measure_packs
 from testnet.bench.recall import measure_recall
 from testnet.bench.recall_records import measure_recall_records
@@ -38,6 +40,8 @@ def measure_only(option: str, size: int, inputs: Inputs) -> dict[str, Any]:
             return _bulk(inputs)
         case "resources_to":
             return measure_resources(size, inputs.progress, inputs.database)
+        case "users" | "other_users":
+            return _report(asyncio.run(_user_figures(option, size, inputs)))
         case "entries_to":
             return measure_state_tree(size)
         case "startup":
@@ -68,6 +72,12 @@ def _figures(option: str, size: int, scale: float, progress: Progress) -> list[F
         case _:
             raise AssertionError(f"no benchmark has the option {option}")
     return figures
+
+
+async def _user_figures(option: str, users: int, inputs: Inputs) -> list[Figure]:
+    if option == "users":
+        return await fhir_user_figures(users, inputs.scale, inputs.database, inputs.progress)
+    return await other_user_figures(users, inputs.scale, inputs.progress)
 
 
 def _bulk(inputs: Inputs) -> dict[str, Any]:

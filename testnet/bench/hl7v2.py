@@ -71,12 +71,12 @@ def messages_of(number: int) -> list[str]:
     return [_opening("ADT^A01", f"A{number}", number) + visit, report_of(number, number)]
 
 
-def report_of(patient: int, order: int) -> str:
-    """Returns the laboratory result of the order with this number."""
+def report_of(patient: int, order: int, count: int = RESULTS) -> str:
+    """Returns the laboratory result of the order with this number, with `count` values."""
     request = f"OBR|1||order-{order}|24323-8^Metabolic panel^LN|||20200101110000{'|' * 18}F\r"
     results = "".join(
         f"OBX|{number}|NM|2345-7^Glucose^LN|{number}|{90 + number}|mg/dL|||||F\r"
-        for number in range(1, RESULTS + 1)
+        for number in range(1, count + 1)
     )
     return _opening("ORU^R01", f"R{order}", patient) + request + results
 

@@ -1,6 +1,6 @@
 """The test networks on which benchmarks run."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -16,10 +16,13 @@ READER: Final = "hospital-b"
 
 
 @asynccontextmanager
-async def new_network(validators: int) -> AsyncIterator[Testnet]:
-    """Yields a new network that is ready, and deletes it afterward."""
+async def new_network(
+    validators: int, settings: Mapping[str, object] | None = None
+) -> AsyncIterator[Testnet]:
+    """Yields a new network that is ready, and deletes it afterward. Each node gets `settings`."""
+    overrides = {"": settings or {}}
     with TemporaryDirectory(prefix="medlock-bench-") as folder:
-        testnet = make_testnet(Path(folder) / "testnet", Settings(validators))
+        testnet = make_testnet(Path(folder) / "testnet", Settings(validators, overrides=overrides))
         started = start(testnet, [node.name for node in testnet.nodes])
         try:
             await await_ready(testnet, started, lambda _: None)

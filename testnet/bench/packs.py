@@ -57,7 +57,7 @@ async def measure_packs(packs: int, progress: Progress) -> list[Figure]:
 
 
 async def _measure(testnet: Testnet, pid: int, pallets: int, progress: Progress) -> list[Figure]:
-    sample = await _fill(await Goods.open(testnet), pallets, progress)
+    sample = await deliver(await Goods.open(testnet), pallets, progress)
     progress("measuring scans")
     with VerificationMeter() as scanning:
         scan_ms = await _median_scan_ms(testnet, sample)
@@ -78,15 +78,17 @@ async def _measure(testnet: Testnet, pid: int, pallets: int, progress: Progress)
     ]
 
 
-async def _fill(goods: Goods, pallets: int, progress: Progress) -> list[str]:
-    """Delivers `pallets` pallets, one lot at a time. Returns some packs of each pallet."""
+async def deliver(
+    goods: Goods, pallets: int, progress: Progress, sampled_every: int = _SCAN_EVERY
+) -> list[str]:
+    """Delivers `pallets` pallets, one lot at a time. Returns a sample of each pallet's packs."""
     sample: list[str] = []
     for first in range(0, pallets, LOT_PALLETS):
         progress(f"delivering: {first * PALLET_PACKS:,} of {pallets * PALLET_PACKS:,} packs")
         signed: list[BuiltTransaction] = []
         for number in range(first, min(first + LOT_PALLETS, pallets)):
             packs = [names.pack(goods.product, os.urandom(7).hex()) for _ in range(PALLET_PACKS)]
-            sample += packs[::_SCAN_EVERY]
+            sample += packs[::sampled_every]
             for member, event in _delivery(number, packs):
                 signed.append(goods.capture(member, event).sign(now_ms() + VALID_MS))
         await load(goods.testnet, signed, 1)

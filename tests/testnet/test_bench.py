@@ -206,3 +206,28 @@ def test_bulk_benchmark_has_a_target_in_every_row() -> None:
     figures = json.loads(subprocess.check_output(command))["figures"]
     assert len(figures) == 13
     assert all(figure["value"] > 0 and figure["aim"] for figure in figures)
+
+
+def measured(*options: str) -> dict[str, float]:
+    command = [sys.executable, "-m", "medlock", "bench", "--scale", "0.02", "--json", *options]
+    figures = json.loads(subprocess.check_output(command))["figures"]
+    return {figure["name"]: figure["value"] for figure in figures}
+
+
+@pytest.mark.long
+@pytest.mark.network
+@pytest.mark.parametrize("engine", databases.ENGINES)
+def test_benchmark_times_several_users_of_fhir(engine: str) -> None:
+    database = [] if engine == "sqlite" else ["--database", databases.server().copy(None)]
+    figures = measured("--users", "3", *database)
+    for workload in ("life cycle", "mix", "wide searches", "short searches", "import"):
+        assert figures[f"{workload}, p99"] >= figures[f"{workload}, p50"] > 0
+        assert min(figures[f"{workload}, CPU"], figures[f"{workload}, rate"]) > 0
+
+
+@pytest.mark.long
+@pytest.mark.network
+def test_benchmark_times_several_users_of_the_other_interfaces() -> None:
+    rates = [name for name in measured("--other-users", "2") if name.endswith("rate")]
+    for workload in ("HL7 v2", "scans", "EPCIS", "$summary", "an app", "first reads", "$match"):
+        assert any(name.startswith(workload) for name in rates), workload
