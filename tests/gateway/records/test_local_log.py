@@ -265,12 +265,12 @@ def test_crash_at_any_step_keeps_acknowledged_lines(repeats: bytes | None) -> No
             try:
                 log = opened(FOLDER, disk)
                 for name in ("1", "2"):
-                    log.append([access(name)], 1_000, repeats)
+                    log.append([access(name)], 1_000, [repeats] if repeats else [])
                     done.append(name)
                 lines = log.pending(EMPTY)
                 log.follow(known(lines, 1))
                 log.follow(known(lines, 2))
-                log.append([access("3")], 1_000, repeats)
+                log.append([access("3")], 1_000, [repeats] if repeats else [])
                 done.append("3")
             except PowerCut:
                 lose_power(device, loss, Random(effects))
