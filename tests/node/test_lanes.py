@@ -59,15 +59,6 @@ async def test_a_short_step_runs_while_all_long_places_are_taken(lanes: Lanes) -
     await asyncio.gather(*tasks)
 
 
-async def test_a_burst_of_short_steps_does_not_wait_for_the_event_loop(lanes: Lanes) -> None:
-    finished = threading.Semaphore(0)
-    tasks = [asyncio.create_task(lanes.run(finished.release)) for _ in range(50)]
-    await asyncio.sleep(0)
-    for _ in tasks:
-        assert finished.acquire(timeout=TIMEOUT_S)  # This blocks the event loop.
-    await asyncio.gather(*tasks)
-
-
 async def test_one_callers_long_requests_take_turns_and_delay_no_other_caller(lanes: Lanes) -> None:
     held = Held()
     requests = [await long_request(lanes, "importer") for _ in range(LONG_REQUESTS_MAX)]

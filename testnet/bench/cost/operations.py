@@ -23,6 +23,7 @@ from client.wallets.wallet import Wallet
 from gateway.plugin import open_plugin
 from node import daemon
 from node.operator import signals
+from node.workers import ThreadWorkers
 from storage.leveldb import LevelKeyValues
 from testnet import creation
 from testnet.bench import gateway, hl7v2, load
@@ -68,6 +69,8 @@ def count_operations(
         # On a loopback address of their own, the nodes compete with no other network for ports.
         host = str(IPv4Address("127.64.0.0") + os.getpid())
         stack.enter_context(patch.object(creation, "HOST", host))
+        # Only `run` goes through the event loop, which does the work in this thread.
+        stack.enter_context(patch.object(ThreadWorkers, "run_in_turn", ThreadWorkers.run))
         if not native:
             stack.enter_context(patch.object(daemon, "load_batch_verifier", lambda: None))
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="medlock-cost-")))
