@@ -249,8 +249,10 @@ class Conditions:
         if kind == "date":
             return _Lookup("dates", list(map(self._date, _operands(wanted, DateOperand))), params)
         if kind in {"number", "quantity"}:
-            numbers = list(map(self._quantity, _operands(wanted, NumberOperand)))
-            return _Lookup("numbers", numbers, params, listed=False)
+            numbers = _operands(wanted, NumberOperand)
+            single = [f"v.low = v.high AND {self._quantity(it, 'v.low')}" for it in numbers]
+            ranges = [f"v.low <> v.high AND {self._quantity(it, 'v.high')}" for it in numbers]
+            return _Lookup("numbers", single + ranges, params)
         if kind == "reference" and not modifier:
             keys = self._reference_keys(wanted)
             self.references |= keys
@@ -297,9 +299,10 @@ class Conditions:
             "ap": f"v.high > {low} AND v.low + 0 < {high}",
         }[wanted.prefix]
 
-    def _quantity(self, wanted: NumberOperand) -> str:
+    def _quantity(self, wanted: NumberOperand, top: str) -> str:
         """Returns the SQL condition for a number or quantity (FHIR R4 §3.1.1.4.6). `eq` and `ne`
-        use the number's implied precision, `ap` allows 10%, and other prefixes compare exactly."""
+        use the number's implied precision, `ap` allows 10%, and other prefixes compare exactly.
+        `top` is the column with the stored value's upper bound."""
 
         def bind(number: Decimal) -> str:
             return self._sql.bind(sortable(number))
@@ -308,15 +311,15 @@ class Conditions:
         low, high = map(bind, (nearby if wanted.prefix == "ap" else implied)(wanted.number))
         conditions = [
             {
-                "eq": f"v.low >= {low} AND v.high < {high}",
-                "ne": f"v.low < {low} OR v.high >= {high}",
-                "gt": f"v.high > {exact}",
-                "ge": f"v.high >= {exact}",
+                "eq": f"v.low >= {low} AND {top} < {high}",
+                "ne": f"v.low < {low} OR {top} >= {high}",
+                "gt": f"{top} > {exact}",
+                "ge": f"{top} >= {exact}",
                 "lt": f"v.low < {exact}",
                 "le": f"v.low <= {exact}",
                 "sa": f"v.low > {exact}",
-                "eb": f"v.high < {exact}",
-                "ap": f"v.low <= {high} AND v.high >= {low}",
+                "eb": f"{top} < {exact}",
+                "ap": f"v.low <= {high} AND {top} >= {low}",
             }[wanted.prefix]
         ]
         if wanted.system is not None:

@@ -76,8 +76,12 @@ SCHEMA: Final = Derived(
         ),
         (
             "CREATE TABLE numbers (id bigint, param bigint, place bigint, low {text}, high {text},"
-            " system bigint, code bigint, unit bigint, PRIMARY KEY (id, param, place)) {clustered}"
+            " system bigint, code bigint, unit bigint, grp bigint,"
+            " PRIMARY KEY (id, param, place)) {clustered}"
         ),
+        # Nearly all values are single numbers, which need only one of these indexes.
+        "CREATE INDEX numbers_low ON numbers (param, low, high, id, grp)",
+        "CREATE INDEX numbers_high ON numbers (param, high, low, id, grp) WHERE low <> high",
         # Earlier versions and deletions. Current versions are in `resource`.
         (
             "CREATE TABLE history (record {bytes}, version bigint, type {text}, id bigint,"
@@ -117,9 +121,9 @@ SCHEMA: Final = Derived(
         for column in columns
     ),
 )
-LISTS: Final = ("terms", "refers", "names", "texts", "dates")
+LISTS: Final = ("terms", "refers", "names", "texts", "dates", "numbers")
 """The search index tables that can be looked up by value."""
-DETAILS: Final = ("entries", "displays", "numbers")
+DETAILS: Final = ("entries", "displays")
 """The search index tables that are looked up only by a resource's row id."""
 
 _OWN_BITS: Final = (1 << 47) - 1

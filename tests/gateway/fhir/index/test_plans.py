@@ -43,6 +43,9 @@ SEARCHES = IN_ORDER | {
     "Patient?family=family001": "texts_value",
     "Patient?birthdate=1970-01-01": "dates_low",
     "Encounter?date=ge2021": "dates_high",
+    "Observation?value-quantity=7.5": "numbers_low numbers_high",
+    "Observation?value-quantity=gt199": "numbers_low numbers_high",
+    "Observation?value-quantity=ap1": "numbers_low numbers_high",
     "Condition?patient.family=family001": "texts_value names_id refers_pkey",
     "Patient?_has:Observation:patient:code=7-0": "terms_pkey refers_id",
 }
