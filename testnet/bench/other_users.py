@@ -141,7 +141,8 @@ async def _questions(crowd: Crowd, home: Transport, away: Transport) -> list[Fig
             | {"birthDate": born}
             for _ in range(count)
         ]
-        await work_through([job_of(store_chart, home, charts.chart(1, **it)) for it in people], 4)
+        admissions = [job_of(store_chart, home, charts.chart(1, **person)) for person in people]
+        await work_through(admissions, 4)
         await await_agreement(crowd.testnet, 1, lambda _: None)
         questions = []
         for person in islice(cycle(people), crowd.scaled(80)):

@@ -249,9 +249,11 @@ class Conditions:
         if kind == "date":
             return _Lookup("dates", list(map(self._date, _operands(wanted, DateOperand))), params)
         if kind in {"number", "quantity"}:
-            numbers = _operands(wanted, NumberOperand)
-            single = [f"v.low = v.high AND {self._quantity(it, 'v.low')}" for it in numbers]
-            ranges = [f"v.low <> v.high AND {self._quantity(it, 'v.high')}" for it in numbers]
+            # Single numbers and ranges are asked for apart, so that each can use its own index.
+            single, ranges = [], []
+            for number in _operands(wanted, NumberOperand):
+                single.append(f"v.low = v.high AND {self._quantity(number, 'v.low')}")
+                ranges.append(f"v.low <> v.high AND {self._quantity(number, 'v.high')}")
             return _Lookup("numbers", single + ranges, params)
         if kind == "reference" and not modifier:
             keys = self._reference_keys(wanted)

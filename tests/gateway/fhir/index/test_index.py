@@ -181,6 +181,7 @@ def test_history_lists_each_visible_version_once(archive: Archive) -> None:
 
 
 def test_regrouping_updates_every_row(archive: Archive) -> None:
+    archive.put("measured", "Observation", valueQuantity={"value": 1})
     with archive.index.database.writing() as rows:
         archive.index.index.regroup(rows, LIZ, GENERAL, HOSPITAL_A, 77)
         for table in ("resource", *LISTS):
