@@ -8,6 +8,7 @@ record made no version, but its source lists the record.
 
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -15,7 +16,7 @@ from chain.codec import Record
 from chain.types import MILLISECONDS_MAX, PrincipalId, RecordId
 from client.bundle import objects_at
 from gateway.core.chain import Chain
-from gateway.core.errors import Denied, TooLarge
+from gateway.core.errors import Denied, Erased, TooLarge
 from gateway.fhir.demographics import demographics_of, format_number
 from gateway.fhir.identity import to_owner, to_record
 from gateway.fhir.names import NAMED_TAG, SENDER_TAG, Resource
@@ -37,6 +38,7 @@ from ledger.schema.record import RECORD, RecordEntry, SourceEntry
 from ledger.state import DecodedState
 
 _READ_AT_ONCE: Final = 128
+_ATTEMPTS: Final = 3
 _TAGS: Final = ("meta.tag",)
 _Version = tuple[bytes, RecordEntry]
 
@@ -98,6 +100,16 @@ class Doubts:
         """Returns this organization's doubtful records under either pseudonym, oldest first.
         Raises `ReadError`."""
         pair = {patient, other}
+        # A move erases its originals, which may happen after they are listed and before they are
+        # read. The next list is without them.
+        for _ in range(_ATTEMPTS - 1):
+            with suppress(Erased):
+                return await self._list(pair)
+        return await self._list(pair)
+
+    async def _list(self, pair: set[bytes]) -> list[DoubtfulRecord]:
+        self._patient_of.clear()
+        self._holders.clear()
         period = await self._chain.in_thread(partial(self._period, pair))
         if period is None:
             return []
