@@ -8,7 +8,6 @@ record made no version, but its source lists the record.
 
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -38,7 +37,6 @@ from ledger.schema.record import RECORD, RecordEntry, SourceEntry
 from ledger.state import DecodedState
 
 _READ_AT_ONCE: Final = 128
-_ATTEMPTS: Final = 3
 _TAGS: Final = ("meta.tag",)
 _Version = tuple[bytes, RecordEntry]
 
@@ -95,21 +93,13 @@ class Doubts:
         """The pseudonym to which a record belongs, if that is not where it was filed."""
         self._holders: dict[str, bytes] = {}
         """The pseudonym that has each patient number."""
+        self._gone: set[bytes] = set()
+        """The records that a move has erased since they were listed."""
 
     async def between(self, patient: bytes, other: bytes) -> list[DoubtfulRecord]:
         """Returns this organization's doubtful records under either pseudonym, oldest first.
         Raises `ReadError`."""
         pair = {patient, other}
-        # A move erases its originals, which may happen after they are listed and before they are
-        # read. The next list is without them.
-        for _ in range(_ATTEMPTS - 1):
-            with suppress(Erased):
-                return await self._list(pair)
-        return await self._list(pair)
-
-    async def _list(self, pair: set[bytes]) -> list[DoubtfulRecord]:
-        self._patient_of.clear()
-        self._holders.clear()
         period = await self._chain.in_thread(partial(self._period, pair))
         if period is None:
             return []
@@ -137,11 +127,11 @@ class Doubts:
                 # Only what else the message wrote can tell which number it had.
                 named[record] |= by_transaction[source.transactions[0]] or pair
         found = []
-        for record, time_ms in written_ms.items():
+        for record in written_ms.keys() - self._gone:
             if record not in created:  # Its earlier versions were not in doubt.
                 named[record].add(owner_of(record))
             people = tuple(map(self._with_numbers, sorted(filter(None, named[record]))))
-            found.append(DoubtfulRecord(record, types.get(record), time_ms, people))
+            found.append(DoubtfulRecord(record, types.get(record), written_ms[record], people))
         return sorted(found, key=lambda doubtful: (doubtful.written_ms, doubtful.record))
 
     def _period(self, pair: set[bytes]) -> _Period | None:
@@ -252,17 +242,20 @@ class Doubts:
         return NamedPatient(patient, tuple(sorted(numbers)))
 
     async def _read(self, versions: Sequence[_Version]) -> AsyncIterator[tuple[_Version, Resource]]:
-        """Yields each version with its resource, unless it is too large or may not be read."""
+        """Yields each version with its resource, unless it is too large, denied or erased."""
         start = 0
         while start < len(versions):
             entries = [entry for _, entry in versions[start : start + _READ_AT_ONCE]]
             count = await self._chain.in_thread(partial(self._reader.count_fitting, entries))
             wanted = [(record, entry.version) for record, entry in versions[start : start + count]]
             start += count
-            for outcome in await self._reader.versions(self._requester, wanted):
+            outcomes = await self._reader.versions(self._requester, wanted)
+            for (record, _), outcome in zip(wanted, outcomes, strict=True):
                 if isinstance(outcome, Opened):
                     resource = await self._chain.in_thread(partial(resource_in, outcome.content))
                     yield (outcome.record, outcome.entry), resource
+                elif isinstance(outcome, Erased):
+                    self._gone.add(record)
                 elif not isinstance(outcome, Denied | TooLarge):
                     raise outcome
 

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
+from gateway.records.reading import AuditedReader
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import MRN, Ward, adt, merge, open_ward, oru, pid, with_keys
 from tests.gateway.http.harness import observation
@@ -81,6 +82,23 @@ async def test_undone_merge_lists_what_each_number_got_and_staff_move_it(ward: W
     await ward.accept(oru(8, UNIDENTIFIED, "B803", ABO="O POS"))
     (result,) = (await ward.harness.a.get(f"/Observation?patient={stranger}")).resources
     assert result["valueString"] == "O POS"
+
+
+async def test_a_record_that_moves_while_it_is_listed_is_left_out(ward: Ward, monkeypatch) -> None:
+    eve, stranger = await merge_wrongly(ward)
+    await ward.accept(BLOOD_GROUP, oru(5, EVE, "K802", K="4.1"))
+    await separate(ward, eve, stranger)
+    listed = await doubtful(ward, eve, stranger)
+    misfiled = [record["record"] for record in listed if numbers(record) == "803"]
+    read = AuditedReader.versions
+
+    async def move_and_read(*arguments):
+        monkeypatch.undo()
+        await separate(ward, eve, stranger, *misfiled)
+        return await read(*arguments)
+
+    monkeypatch.setattr(AuditedReader, "versions", move_and_read)
+    assert [numbers(record) for record in await doubtful(ward, eve, stranger)] == ["802", "802"]
 
 
 PENICILLIN, PNEUMONIA = "AL1|1|DA|PEN^Penicillin", "DG1|1||J18^Pneumonia^I10"
