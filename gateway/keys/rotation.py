@@ -169,9 +169,7 @@ class KeyRotator(BlockConsumer):
     def at_hand(self, names: Sequence[CategoryName]) -> dict[CategoryName, CategoryKey]:
         """Returns those of the keys `names` that can encrypt new records right away. Blocking."""
         overdue, current = self._inspect(names)
-        return (
-            {} if overdue else {name: key for name in current if (key := self._keyring.kept(name))}
-        )
+        return {} if overdue else self._keyring.kept(current)
 
     async def ready(self, names: Sequence[CategoryName]) -> list[CategoryKey]:
         """Returns the keys that encrypt new records in the categories of `names`, after any

@@ -63,14 +63,19 @@ class WriteIndexer:
             self._waiting.pop(write, None)
 
     def _commit_with_others(self, write: _Write) -> None:
-        with self._sharing:  # Another thread may have taken this write along.
-            batch = list(self._waiting) if write in self._waiting else []
-            for taken in batch:
-                self._waiting.pop(taken, None)
+        with self._sharing:
+            is_taken = write not in self._waiting  # by a thread that came first
+            batch = [] if is_taken else self._take_waiting()
             if len(batch) > 1:
                 self._try_to_commit(batch)
         if not write.is_indexed:
             self._commit([write])
+
+    def _take_waiting(self) -> list[_Write]:
+        batch = list(self._waiting)
+        for write in batch:
+            self._waiting.pop(write, None)  # Its caller may have left meanwhile.
+        return batch
 
     def _try_to_commit(self, writes: Sequence[_Write]) -> None:
         try:

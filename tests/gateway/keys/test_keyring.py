@@ -18,11 +18,11 @@ TEXT = b"text"
 async def test_author_recovers_its_key_from_the_seals_and_caches_it(harness: Harness) -> None:
     (record,) = await harness.register(TEXT, keep=False)
     name = harness.name(record)
-    assert harness.a.keyring.kept(name) is None
+    assert harness.a.keyring.kept([name]) == {}
     assert await harness.a.keyring.find(name) == harness.general
-    assert harness.a.keyring.kept(name) == harness.general
+    assert harness.a.keyring.kept([name]) == {name: harness.general}
     again = harness.hospital("hospital-a")
-    assert again.keyring.kept(name) == harness.general
+    assert again.keyring.kept([name]) == {name: harness.general}
     again.local_log.close()
 
 
@@ -94,7 +94,7 @@ async def test_undecryptable_seals_raise_tampered(harness: Harness) -> None:
         name = CategoryName(named.owner, category, named.author, 0)
         with pytest.raises(Tampered):
             await harness.a.keyring.find(name)
-        assert harness.a.keyring.kept(name) is None
+        assert harness.a.keyring.kept([name]) == {}
 
 
 async def test_finds_a_key_without_the_database(harness: Harness) -> None:
