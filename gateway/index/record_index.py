@@ -290,11 +290,13 @@ class RecordIndex:
         `resource_type`. Does not check permissions."""
         self.coverage.require(map(owner_of, records))
         with self._database.reading() as rows:
-            return {
-                record: self._index.entry(rows, known.id)
+            numbers = {
+                record: known.id
                 for record, known in self._index.known(rows, records).items()
                 if known.searchable and resource_type in {None, known.type}
             }
+            entries = self._index.entries_at(rows, list(numbers.values()))
+        return dict(zip(numbers, entries, strict=True))
 
     def described(self, record: bytes, person: Demographics) -> Described:
         """Returns `person` with the family names of their Patient `record`, as they are written.

@@ -97,7 +97,8 @@ class Answerer:
         raw = contents.raw(asked.note)
         text = open_note(raw, chain.network.chain_id, asked.question, chain.wallet.keyring())
         sought = question_of(parse(text.encode()), at_ms).sought
-        with chain.snapshot() as state:
+        # One database transaction serves every candidate.
+        with self._store.vault.database.reading(), chain.snapshot() as state:
             if (question := self._awaiting(state, asked)) is None:
                 return None
             people = {

@@ -1,8 +1,8 @@
 """Serves `Patient/$summary`: selects a patient's records, and authorizes and logs their reads."""
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -51,6 +51,7 @@ class _Found(NamedTuple):
 
 
 _Searched = dict[Section, tuple[list[_Found], list[str]]]
+type _Parse = Callable[[Opened], Resource]
 
 
 async def summary(context: Context, fhir_id: str | None, values: Mapping[str, str]) -> Resource:
@@ -71,12 +72,13 @@ async def _summary(context: Context, owner: bytes) -> Resource | None:
     read = await read_page(context, records, opened, is_continued=True)
     if read is None:
         return None
-    selected = await context.in_thread(partial(_select, context, searched, read))
+    parse = cache(resource_of)  # Three steps need each resource.
+    selected = await context.in_thread(partial(_select, context, searched, read, parse))
     records = [*patients, *(record for found, _ in selected.values() for record in found)]
     entries = {record: read[record] for record in records if record in read}
     if not entries:
         context.omitted.raise_if_unavailable()
-    named = await context.in_thread(partial(_referenced, context, persons, entries))
+    named = await context.in_thread(partial(_referenced, context, persons, entries, parse))
     # A medication has no name without its Medication, which may not be indexed yet.
     shared = tuple(record for record in named if owner_of(record) not in persons)
     await opened_for(context, Scope((), shared))
@@ -86,7 +88,7 @@ async def _summary(context: Context, owner: bytes) -> Resource | None:
         return None
     entries |= {record: more[record] for record in wanted if record in more}
     subjects = [entries.pop(record) for record in patients if record in entries]
-    work = partial(_document, logged, persons, subjects, entries, selected)
+    work = partial(_document, logged, persons, subjects, entries, selected, parse)
     return await context.in_search_thread(work)
 
 
@@ -148,7 +150,9 @@ def _search(context: Context, persons: Sequence[bytes]) -> tuple[list[bytes], _S
     return patients[:MATCHES_MAX], searched
 
 
-def _select(context: Context, searched: _Searched, read: Mapping[bytes, Opened]) -> _Selection:
+def _select(
+    context: Context, searched: _Searched, read: Mapping[bytes, Opened], parse: _Parse
+) -> _Selection:
     """Chooses each section's entries among the candidates in `read`. Current ones come first."""
     now_ms = context.store.chain.clock.wall_ms()
     selected: _Selection = {}
@@ -156,7 +160,7 @@ def _select(context: Context, searched: _Searched, read: Mapping[bytes, Opened])
         first, last, omissions = [], [], []
         resources: dict[bytes, Resource] = {}
         for kind, codes, is_cut in searches:
-            resources |= {record: resource_of(read[record]) for record in codes if record in read}
+            resources |= {record: parse(read[record]) for record in codes if record in read}
             current, past = ranked(codes, resources, now_ms)
             first += current[:MATCHES_MAX]
             last += past[:MATCHES_MAX]
@@ -167,14 +171,12 @@ def _select(context: Context, searched: _Searched, read: Mapping[bytes, Opened])
 
 
 def _referenced(
-    context: Context, persons: Sequence[bytes], entries: Mapping[bytes, Opened]
+    context: Context, persons: Sequence[bytes], entries: Mapping[bytes, Opened], parse: _Parse
 ) -> list[bytes]:
     """Returns the IDs of the drugs, devices, staff and organizations that the summary's `entries`
     refer to, if they belong to an organization or to one of the patient's pseudonyms, `persons`."""
     state = decoded(context.store.chain.state)
-    found = (
-        relative(text) for opened in entries.values() for _, text in references(resource_of(opened))
-    )
+    found = (relative(text) for opened in entries.values() for _, text in references(parse(opened)))
     named = (
         to_record(reference[1])
         for reference in found
@@ -211,6 +213,7 @@ def _document(
     patients: Sequence[Opened],
     entries: Mapping[bytes, Opened],
     selected: _Selection,
+    parse: _Parse,
 ) -> Resource:
     chain = context.store.chain
     state = decoded(chain.state)
@@ -236,7 +239,7 @@ def _document(
     content = Summary(
         resource_of(subject[0]) if subject else unnamed,
         persons,
-        {record_id(record): resource_of(opened) for record, opened in entries.items()},
+        {record_id(record): parse(opened) for record, opened in entries.items()},
         sections,
         any(opened.name.category in restricted for opened in (*subject, *entries.values())),
         context.omitted.withheld,
