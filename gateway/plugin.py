@@ -58,7 +58,9 @@ class GatewayPlugin:
 
     def __init__(self, service: Gateway | None, threads: int) -> None:
         self.service = service
-        self._requests, self._background = Lanes(threads), Lanes(threads + 1)
+        takes_turns = service is None or service.database.is_in_process
+        self._requests = Lanes(threads, takes_turns=takes_turns)
+        self._background = Lanes(threads + 1, takes_turns=takes_turns)
         self._has_started = False
         self._mllp: MllpServer | None = None
         self.extension: Extension | None = None
