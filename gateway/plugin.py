@@ -44,7 +44,7 @@ from node.operator.hl7_senders import Sender
 from node.operator.keys import read_secret
 from node.operator.proxy import outgoing_proxy
 from node.process.reload import tls_files
-from node.workers import using
+from node.workers import always, using
 
 _LOG: Final = logging.getLogger("medlock.daemon")
 
@@ -58,9 +58,9 @@ class GatewayPlugin:
 
     def __init__(self, service: Gateway | None, threads: int) -> None:
         self.service = service
-        takes_turns = service is None or service.database.is_in_process
-        self._requests = Lanes(threads, takes_turns=takes_turns)
-        self._background = Lanes(threads + 1, takes_turns=takes_turns)
+        takes_turns = always if service is None else service.takes_turns
+        self._requests = Lanes(threads, takes_turns)
+        self._background = Lanes(threads + 1, takes_turns)
         self._has_started = False
         self._mllp: MllpServer | None = None
         self.extension: Extension | None = None

@@ -248,6 +248,9 @@ class Backend(Protocol):
     def can_commit(self) -> bool:
         """Returns whether the node is a member, is caught up and can reach a quorum."""
 
+    def is_behind(self) -> bool:
+        """Returns whether the node may lack a decided block at this moment, however briefly."""
+
     def readiness(self) -> tuple[SignedReadiness, ...]:
         """Returns a signed readiness statement for each of this node's consensus keys.
 

@@ -112,6 +112,7 @@ class Chain:
         self.snapshot = partial(_Snapshot, store)
         self.freshness = backend.freshness
         self.can_commit = backend.can_commit
+        self.is_behind = backend.is_behind
         self.confirm_current = backend.confirm_current
         self.peers = backend.peers
 

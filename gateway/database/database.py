@@ -76,11 +76,6 @@ class Database(ABC):
         self._closed = False
         self._is_connecting = False
 
-    @property
-    def is_in_process(self) -> bool:
-        """Whether a statement runs in this process, instead of waiting for a server."""
-        return self.engine == "sqlite"
-
     def declare(self, schema: Schema) -> None:
         """Registers tables to create or upgrade before the next transaction. Does not block."""
         known = self._schemas.setdefault(schema.name, schema)

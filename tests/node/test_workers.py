@@ -63,7 +63,7 @@ async def test_short_steps_run_one_at_a_time(pool, monkeypatch) -> None:
 async def test_steps_that_wait_for_a_server_overlap(monkeypatch) -> None:
     monkeypatch.setattr(pools, "STANDSTILL_S", 2 * TIMEOUT_S)
     both = threading.Barrier(2, timeout=TIMEOUT_S)
-    with closing(ThreadWorkers(2, takes_turns=False)) as pool:
+    with closing(ThreadWorkers(2, takes_turns=lambda: False)) as pool:
         arrivals = await asyncio.gather(pool.run_in_turn(both.wait), pool.run_in_turn(both.wait))
     assert sorted(arrivals) == [0, 1]
 

@@ -402,6 +402,9 @@ class Solo:
     def freshness(self):
         return "current" if self.can_commit() else "behind"
 
+    def is_behind(self) -> bool:
+        return not self.is_ready
+
     def can_commit(self) -> bool:
         return self.is_ready
 
