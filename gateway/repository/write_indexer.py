@@ -87,11 +87,11 @@ class WriteIndexer:
             _LOG.info("cannot index several writes together: %s", in_short(error))
 
     def _commit(self, writes: Sequence[_Write]) -> None:
-        added = [write.additions() for write in writes]
-        items = [item for additions in added for item in additions.items]
-        deleted = [record for additions in added for record in additions.deleted]
-        key_uses = [use for additions in added for use in additions.key_uses]
         try:
+            added = [write.additions() for write in writes]
+            items = [item for additions in added for item in additions.items]
+            deleted = [record for additions in added for record in additions.deleted]
+            key_uses = [use for additions in added for use in additions.key_uses]
             self._index.add(items, deleted)
             if key_uses:
                 self._used_keys.add(key_uses)
