@@ -26,6 +26,7 @@ from gateway.hl7v2 import identity
 from gateway.hl7v2.arrival import Arrival
 from gateway.hl7v2.doses import divide
 from gateway.hl7v2.edits import VERSION_TAG, Edits, Stored
+from gateway.hl7v2.event_times import EventTimes
 from gateway.hl7v2.identity import Known
 from gateway.hl7v2.matching import KEPT_BOTH, KEPT_DOSE, Matcher, is_same_fact
 from gateway.hl7v2.message import Problem, Rejected
@@ -230,7 +231,21 @@ class Comparison:
         digest = intake.history.hash_of(self._sender.name, filing.data)
         source = intake.sources.id_of(owner_of(records[0]), digest)
         message = SourceMessage(self._sender.name, filing.data) if is_kept and not gone else None
-        intake.sources.add(builder, source, records, message)
+        listed = intake.sources.add(builder, source, records, message)
+        self._mark_times(builder, listed, written)
+
+    def _mark_times(
+        self, builder: TransactionBuilder, listed: Sequence[bytes], written: Sequence[bytes]
+    ) -> None:
+        """Adds the times of the `listed` records that the message confirms. Those that it has
+        `written` carry their own."""
+        confirmed = self.events(())
+        for record in written:
+            confirmed.pop(record, None)
+        time_marks = self._filing.intake.history.time_marks
+        for position, record in enumerate(listed):
+            if record in confirmed:
+                builder.add(time_marks.of(position, EventTimes.of(confirmed[record])))
 
     def _check_originals(self) -> None:
         """Makes the message start over if an addendum's original has become restricted. The

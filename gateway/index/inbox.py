@@ -76,8 +76,8 @@ All stored records are intact. Every chart and recall warns until you dismiss th
 1. Send the HL7 v2 messages again that were rejected or in the inbox. Look up each entry whose
    content is missing in its sending system, by its time.
 2. Send the supply chain events again whose capture jobs had not finished.
-3. Check the visits and orders for which late HL7 v2 messages may still arrive. The gateway can now
-   tell their order only by the time in the record.
+3. Check the visits and orders for which late HL7 v2 messages may still arrive, if their last
+   message came before Medlock 0.1.0. The gateway can now tell only the time in the record.
 4. Review recent corrections of patients' details, which are no longer listed with the duplicates.
 5. Delete the subscriptions and named queries that have come back.
 6. Check that no sending system registers a patient again who was erased at that time.

@@ -77,10 +77,10 @@ class Sources:
         source: bytes,
         records: Collection[bytes],
         message: SourceMessage | None,
-    ) -> None:
-        """Adds the action that stores `message`, which states `records`. For None, or if `source`
-        exists, the action only lists the records. Blocking. Raises `Busy` if the gateway lacks
-        the organization's current key."""
+    ) -> tuple[bytes, ...]:
+        """Adds the action that stores `message`, which states `records`, and returns the records
+        that it lists. For None, or if `source` exists, the action only lists them. Blocking. Raises
+        `Busy` if the gateway lacks the organization's current key."""
         state = decoded(self._chain.state)
         known = SOURCE.get(state, owner_of(source), self._chain.owner, source)
         listed = tuple(sorted({*records, *(known.records if known else ())}))
@@ -93,6 +93,7 @@ class Sources:
             builder.put_source(source, listed, content, _key(source, self._chain.member, key))
         else:
             builder.add(SourcePut(source, listed, None, None))
+        return listed
 
     async def open(self, source: bytes, entry: SourceEntry) -> SourceMessage:
         """Decrypts a kept source, without authorizing or logging the read. Raises `ReadError`."""

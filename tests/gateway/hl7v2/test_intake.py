@@ -696,13 +696,25 @@ async def test_chain_remembers_the_messages_that_a_database_has_lost(
     assert (ward.versions(), await values(ward)) == (before, ["second"])
 
 
-async def test_resend_restores_the_time_of_a_message_that_made_no_version(ward: Ward) -> None:
-    confirmation = adt("A02", 3, pid(), "V1", ward="East")
-    await ward.accept(adt("A01", 1, pid(), "V1", ward="East"), confirmation)
-    before = ward.versions()
+EAST_EAST_WEST = ((1, "East"), (3, "East"), (2, "West"))
+
+
+@pytest.mark.parametrize(
+    ("first", "confirmation", "late"),
+    [
+        [adt("A02", minute, pid(), "V1", ward=ward) for minute, ward in EAST_EAST_WEST],
+        [adt("A08", minute, pid() + f"|||{street}", "V1") for minute, street in EAST_EAST_WEST],
+        [oru(minute, pid(), "O1", NA="140", K=value) for minute, value in EAST_EAST_WEST],
+    ],
+    ids=["visit", "patient", "result"],
+)
+async def test_chain_remembers_the_time_of_a_message_that_made_no_version(
+    ward: Ward, first: bytes, confirmation: bytes, late: bytes
+) -> None:
+    await ward.accept(first, confirmation)
     await ward.restart(lose_database=True)
-    await ward.accept(confirmation, adt("A02", 2, pid(), "V1", ward="West"))
-    assert ward.versions() == before
+    await ward.accept(late)
+    assert "West" not in str(await ward.stored("Patient", "Encounter", "Observation"))
 
 
 @pytest.mark.guarantee("H9")
