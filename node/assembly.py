@@ -87,11 +87,11 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     # An outdated tip may still list this node as a validator, and it must be able to catch up.
     height = tip.header.height
     may_be_old = not height or stored.condition != "ok" or (record and record.height > height + 1)
-    if not parts.keeps_all and parts.me in tip.validators and not may_be_old:
+    if not parts.keeps_all and parts.name in tip.validators and not may_be_old:
         raise ValidatorKeepsAll
 
     def signer(validators: ValidatorSet) -> Callable[[Message], bytes] | None:
-        public_key = validators.key(parts.me)
+        public_key = validators.key(parts.name)
         key = next((key for key in keys if key.public == public_key), None)
         if key is None or not parts.keeps_all:
             return None
@@ -100,7 +100,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         )
 
     replica = Replica(
-        parts.me,
+        parts.name,
         tip,
         active.timing,
         parameters.term_blocks,
@@ -115,7 +115,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     node.keys = tuple(keys)
     node.vote_override = override
     node.engine = Engine(
-        me=parts.me,
+        me=parts.name,
         genesis_hash=genesis_hash,
         replica=replica,
         tip=tip,
@@ -123,7 +123,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         votes=votes,
         clock=parts.clock,
         workers=parts.workers,
-        relay=RelayTable(parts.me),
+        relay=RelayTable(parts.name),
         evidence=EvidenceLog(),
         checkpoint=checkpoint,
         is_switching=active.is_switching,

@@ -7,6 +7,7 @@ from typing import Any, Final, Protocol
 
 from chain.block import Header
 from chain.errors import MedlockError
+from chain.peers import member_of
 from consensus.replica import Replica
 from ledger.queries import organization
 from ledger.state import decoded
@@ -299,8 +300,8 @@ class Health:
             in_reach=in_reach,
             # Peers connect only to members, so a connected node is admitted even if it is behind.
             is_admitted=any(peer.channels for peer in peers)
-            or organization(self._store.state, replica.me) is not None,
-            is_former=former_member(decoded(self._store.state), replica.me) is not None,
+            or organization(self._store.state, member_of(replica.me)) is not None,
+            is_former=former_member(decoded(self._store.state), member_of(replica.me)) is not None,
             is_recovering=self.is_recovering,
             needs_statement=None if has_quorum else self._needs_statement(),
             sealed_height=None if replica.sealed is None else replica.sealed.height,

@@ -12,6 +12,9 @@ from p2p.mesh import Channel
 
 PATH = "/medlock/peer/"
 """The URL path of peer connections. The connection's type, `consensus` or `bulk`, is appended."""
+REPLICA_PATH = "/medlock/replica/"
+"""The path at which a replica dials. A release without replicas would ignore the number in its
+Hello, and take it for the member's own node. It does not know this path."""
 
 
 class Backoff:
@@ -36,7 +39,12 @@ class Backoff:
 
 
 async def dial(
-    session: ClientSession, address: str, channel: Channel, context: SSLContext, limits: Limits
+    session: ClientSession,
+    address: str,
+    path: str,
+    channel: Channel,
+    context: SSLContext,
+    limits: Limits,
 ) -> tuple[ClientWebSocketResponse[Literal[False]], bytes | None]:
     """Connects to `address` ("host:port") with the TLS `context`. Returns the WebSocket and the
     peer's DER certificate.
@@ -46,7 +54,7 @@ async def dial(
     try:
         check_address(address, "address")
         socket = await session.ws_connect(
-            f"https://{address}{PATH}{channel.value}",
+            f"https://{address}{path}{channel.value}",
             ssl=context,
             max_msg_size=limits.frame_bytes_max(channel) + 1,
             timeout=ClientWSTimeout(ws_close=limits.close_s),

@@ -10,6 +10,7 @@ from msgspec import Meta
 
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
+from chain.peers import ReplicaNumber, node_name
 from chain.types import Hash, MemberId, Nonce
 from p2p.limits import HANDSHAKE_BYTES_MAX
 from p2p.versions import SoftwareVersion, common_version
@@ -25,6 +26,12 @@ class Hello(Record, frozen=True, tag="hello", forbid_unknown_fields=False):
     channel: Literal["consensus", "bulk"]
     instance: Nonce
     software: SoftwareVersion
+    replica: ReplicaNumber = 0
+
+    @property
+    def name(self) -> str:
+        """The name of the sender's node."""
+        return node_name(self.member, self.replica)
 
 
 class Rejection(Record, frozen=True, tag="rejection"):

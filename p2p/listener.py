@@ -16,7 +16,7 @@ from typing import Final, Literal, cast
 
 from aiohttp import ClientError, web
 
-from p2p.dialer import PATH
+from p2p.dialer import PATH, REPLICA_PATH
 from p2p.limits import Limits
 from p2p.mesh import Channel
 
@@ -197,6 +197,6 @@ async def readable(socket: sockets.socket) -> None:
 
 def _channel_of(path: str) -> Channel:
     for channel in Channel:
-        if path == PATH + channel.value:
+        if path in {PATH + channel.value, REPLICA_PATH + channel.value}:
             return channel
     raise web.HTTPNotFound

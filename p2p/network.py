@@ -2,6 +2,9 @@
 
 Each pair of peers has one connection per channel. Both sides dial; if the attempts cross, both keep
 the connection dialed by the member with the smaller ID.
+
+A member's replicas have its certificate, and peers know them by names such as `hospital-a/1`. They
+dial, so a node lists another member's replica only while it is connected.
 """
 
 import asyncio
@@ -14,9 +17,10 @@ from typing import Final
 from aiohttp import ClientError, ClientSession, TCPConnector, WSMsgType
 
 from chain.errors import InvalidMessage
+from chain.peers import member_of, replica_of
 from p2p import handshake
 from p2p.connection import Connection, Socket
-from p2p.dialer import Backoff, dial
+from p2p.dialer import PATH, REPLICA_PATH, Backoff, dial
 from p2p.faults import LinkFault, Throttle
 from p2p.frames import FIRST_KIND, LAST_KIND
 from p2p.handshake import HANDSHAKE, Hello, Refused, Rejection, agree, check_hello
@@ -55,6 +59,8 @@ class _Peer:
     bytes_in: int = 0
     bytes_out: int = 0
     last_heard: float | None = None
+    is_guest: bool = False
+    """Whether this is a replica that is known only because it has connected."""
     last_error: str | None = None
     hello: Hello | None = None
     former_certificate: bytes | None = None
@@ -84,7 +90,7 @@ class Network:
         limits: Limits,
         events: NetworkEvents,
     ) -> None:
-        """Creates the peer network of member `me`, to `listen` on a (host, port). `clock` returns
+        """Creates the peer network of the node `me`, to `listen` on a (host, port). `clock` returns
         monotonic seconds, and `wall_ms` UTC milliseconds. `rng` randomizes retry delays and
         generates this process's instance ID, by which peers detect a restart."""
         self.me = me
@@ -160,14 +166,16 @@ class Network:
             await self._session.close()
 
     def set_members(self, peers: Sequence[PeerAddress]) -> None:
-        """Sets the consortium's members, ignoring this node's own entry.
+        """Sets the nodes to dial, ignoring this node's own entry.
 
         A member with an unusable certificate is listed but never connected.
         """
         addresses = {peer.member: peer for peer in peers if peer.member != self.me}
         for member, peer in list(self._peers.items()):
             address = addresses.get(member)
-            if address is None or not self._update(peer, address):
+            if peer.is_guest and address is None:
+                continue
+            if address is None or peer.is_guest or not self._update(peer, address):
                 self._remove(member, forget=address is None)
         added = [self._add(a) for m, a in addresses.items() if m not in self._peers]
         self._update_trust()
@@ -289,16 +297,40 @@ class Network:
             self._disconnect(peer, "the peer has replaced its certificate")
 
     def _update_trust(self) -> None:
-        peers = self._peers.items()
+        own = member_of(self.me)
+        others = {name: peer for name, peer in self._peers.items() if member_of(name) != own}
+        members = [(name, peer) for name, peer in others.items() if not replica_of(name)]
         self._trusted = TrustedPeers(
             self._identity,
-            {member: peer.address.certificate_der for member, peer in peers},
+            {member: peer.address.certificate_der for member, peer in members},
             [
                 (member, peer.former_certificate)
-                for member, peer in peers
+                for member, peer in members
                 if peer.former_certificate
             ],
+            own,
         )
+        for name, peer in list(self._peers.items()):
+            is_trusted = self._trusted.member_of(peer.address.certificate_der) == member_of(name)
+            if peer.is_guest and not is_trusted:
+                self._remove(name, forget=False)
+
+    def _admit_replica(self, hello: Hello, certificate: bytes | None) -> None:
+        """Lists a replica as a peer, if its member's `certificate` is still trusted."""
+        if certificate is None or self._trusted.member_of(certificate) != hello.member:
+            return
+        name = hello.name
+        peer = self._peers.get(name)
+        if peer is not None and peer.is_guest and peer.address.certificate_der != certificate:
+            self._remove(name, forget=False)
+        if name not in self._peers:
+            guest = self._add(PeerAddress(name, certificate, ()))
+            guest.is_guest, guest.hello = True, hello
+
+    def _forget_guests_that_left(self) -> None:
+        for name, peer in list(self._peers.items()):
+            if peer.is_guest and not any(peer.connections()):
+                self._remove(name, forget=False)
 
     def _remove(self, member: str, *, forget: bool) -> None:
         peer = self._peers[member]
@@ -429,7 +461,7 @@ class Network:
     ) -> Connection:
         return Connection(
             socket,
-            member=hello.member,
+            member=hello.name,
             channel=Channel(hello.channel),
             dialer=dialer,
             instance=hello.instance,
@@ -442,7 +474,10 @@ class Network:
         )
 
     def _own_hello(self, channel: Channel) -> Hello:
-        return Hello(self._genesis_hash, self.me, channel.value, self._instance, self._software)
+        member, replica = member_of(self.me), replica_of(self.me)
+        return Hello(
+            self._genesis_hash, member, channel.value, self._instance, self._software, replica
+        )
 
     async def _read_hello(self, socket: Socket, member: str, channel: Channel) -> Hello:
         first = await socket.receive()
@@ -451,8 +486,8 @@ class Network:
                 raise ConnectionAbortedError("the peer closed the connection before its handshake")
             raise InvalidMessage(handshake.NOT_HELLO, "handshake", "expected a binary message")
         hello = check_hello(first.data, member=member, channel=channel.value)
-        if member in self._peers:
-            self._peers[member].hello = hello
+        if hello.name in self._peers:
+            self._peers[hello.name].hello = hello
         return hello
 
     def _report_bad_hello(self, member: str, fault: InvalidMessage) -> None:
@@ -469,9 +504,6 @@ class Network:
         member = self._trusted.member_of(arrival.certificate_der)
         if member is None:
             raise ConnectionRefusedError("the TLS certificate does not belong to a member")
-        if member in self._unreachable:
-            await asyncio.sleep(self._limits.handshake_s)  # A rejection would not be silent.
-            raise TimeoutError
         socket, channel = arrival.socket, arrival.channel
         try:
             hello = await self._read_hello(socket, member, channel)
@@ -481,31 +513,37 @@ class Network:
             self._report_bad_hello(member, fault)
             await self._reject(arrival, fault.code, fault.cause)
             return None
+        name = hello.name
+        if name in self._unreachable:
+            await asyncio.sleep(self._limits.handshake_s)  # A rejection would not be silent.
+            raise TimeoutError
         ours = self._own_hello(channel)
         try:
             version = agree(ours, hello)
         except InvalidMessage as fault:
             # Send our Hello instead of a Rejection, so that the dialer can report what differs.
-            self._report_bad_hello(member, fault)
+            self._report_bad_hello(name, fault)
             await socket.send_bytes(HANDSHAKE.encode(ours))
             await socket.close()
             return None
-        rejection = self._rejection_code(member) or self._crossing(hello)
+        rejection = self._rejection_code(name) or self._crossing(hello)
         if rejection:
             await self._reject(arrival, rejection, "")
             return None
         await socket.send_bytes(HANDSHAKE.encode(ours))
-        connection = self._connection(
-            socket, hello, version, dialer=member, address=arrival.address
-        )
+        if hello.replica:
+            self._admit_replica(hello, arrival.certificate_der)
+        connection = self._connection(socket, hello, version, dialer=name, address=arrival.address)
         if not self._adopt(connection, arrival.certificate_der):
             return None
         return lambda: self._serve(connection)
 
     def _crossing(self, hello: Hello) -> str | None:
-        peer = self._peers.get(hello.member)
+        if hello.name == self.me:
+            return handshake.DUPLICATE
+        peer = self._peers.get(hello.name)
         old = peer.links[Channel(hello.channel)].connection if peer else None
-        if old is None or self._supersedes(hello.member, hello.instance, old):
+        if old is None or self._supersedes(hello.name, hello.instance, old):
             return None
         old.probe()
         return handshake.DUPLICATE
@@ -552,12 +590,13 @@ class Network:
         address = peer.address.addresses[peer.dial_count % len(peer.address.addresses)]
         peer.dial_count += 1
         context = self._trusted.client
+        path = REPLICA_PATH if replica_of(self.me) else PATH
         socket: Socket | None = None
         connection: Connection | None = None
         try:
             async with asyncio.timeout(self._limits.handshake_s):
                 socket, certificate = await dial(
-                    self._session, address, link.channel, context, self._limits
+                    self._session, address, path, link.channel, context, self._limits
                 )
                 connection = await self._send_hello(peer, link, socket, certificate, address)
         except InvalidMessage as fault:
@@ -579,12 +618,14 @@ class Network:
         certificate: bytes | None,
         address: str,
     ) -> Connection | None:
-        member = peer.address.member
+        member = member_of(peer.address.member)
         if self._trusted.member_of(certificate) != member:
             raise ConnectionRefusedError("a different member is listening at this address")
         ours = self._own_hello(link.channel)
         await socket.send_bytes(HANDSHAKE.encode(ours))
         hello = await self._read_hello(socket, member, link.channel)
+        if hello.name != peer.address.member:
+            raise ConnectionRefusedError(f"{hello.name} is listening at this address")
         version = agree(ours, hello)
         connection = self._connection(socket, hello, version, dialer=self.me, address=address)
         return connection if self._adopt(connection, certificate) else None
@@ -592,8 +633,9 @@ class Network:
     async def _tick(self) -> None:
         while True:
             await asyncio.sleep(self._limits.tick_s)
+            self._forget_guests_that_left()
             self._refresh_all()
-            for peer in self._peers.values():
+            for peer in list(self._peers.values()):
                 if self._clock() >= peer.former_until_s:
                     self._end_overlap(peer)
                 for connection in list(peer.connections()):

@@ -48,10 +48,12 @@ class TrustedPeers:
         identity: Identity,
         certificates: Mapping[str, bytes],
         former: Iterable[tuple[str, bytes]] = (),
+        own_member: str | None = None,
     ) -> None:
         """Creates the TLS contexts. `certificates` maps the other members' IDs to their TLS
         certificates in DER format. `former` has (member, certificate) pairs for certificates that
-        were recently replaced and are still accepted."""
+        were recently replaced and are still accepted. The other nodes of `own_member` have this
+        node's certificate."""
         self.server = _context(ssl.PROTOCOL_TLS_SERVER, identity)
         self.client = _context(ssl.PROTOCOL_TLS_CLIENT, identity)
         self.unusable: dict[str, str] = {}
@@ -68,6 +70,8 @@ class TrustedPeers:
                 self._fingerprints.append((sha256(der).digest(), member))
             else:
                 self.unusable[member] = f"the certificate {error}"
+        if own_member is not None and self._trust(identity.certificate_der) is None:
+            self._fingerprints.append((sha256(identity.certificate_der).digest(), own_member))
 
     def _trust(self, der: bytes) -> str | None:
         """Trusts the TLS certificate `der` for inbound and outbound connections. Returns None on

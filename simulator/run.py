@@ -220,6 +220,7 @@ def _core(simulation: Simulation) -> list[str]:
         name
         for name, machine in machines.items()
         if machine.honest
+        and not machine.replica
         and not machine.votes_lost
         and not machine.is_before_checkpoint
         and simulation.administrators.is_known(machine.member)

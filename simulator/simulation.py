@@ -21,6 +21,7 @@ from types import TracebackType
 from typing import Final, Literal, get_args
 
 from chain.genesis import Parameters
+from chain.peers import REPLICAS_MAX, node_name
 from consensus.messages import Packet, ViewChange
 from node.backend import Committed as Place
 from node.health.metrics import Metrics
@@ -144,6 +145,15 @@ class Simulation(Cluster):
             machine.honest, machine.ignores_own_votes = False, True
         self.show(name, ())
         return twin
+
+    def replica(self, member: str) -> str:
+        """Adds a replica of `member`, which is stopped at first, and returns its name."""
+        number = 1 + max(
+            machine.replica for machine in self.machines.values() if machine.member == member
+        )
+        if number > REPLICAS_MAX:
+            raise ValueError(f"{member} already has {REPLICAS_MAX} replicas")
+        return self._add_machine(node_name(member, number), member).name
 
     def show(self, name: str, to: Collection[str]) -> None:
         """Chooses which of two twins each other machine sees. The machines in `to` connect to the
@@ -575,7 +585,7 @@ class Simulation(Cluster):
         process, signed = machine.process, packet.signed
         if (
             process is None
-            or signed.sender != machine.member
+            or signed.sender != machine.peer_name
             or signed.signature in process.sent_signatures
         ):
             return

@@ -95,7 +95,7 @@ class CoverageTracker(Observer):
         for seal in certificate.seals:
             if first.key(seal.validator) != current.key(seal.validator):
                 self.reached.add("rotated" if seal.validator in first else "newcomer")
-        if machine.member in first and machine.member not in current:
+        if machine.peer_name in first and machine.member not in current:
             self.reached.add("removed")
         if committed.validators is not None:
             if certificate.view >= 1:

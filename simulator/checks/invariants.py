@@ -388,7 +388,7 @@ class OwnVotes(Invariant):
         record, process = machine.stored_record, machine.process
         if not machine.has_stale_votes or process is None:
             return
-        is_own = any(seal.validator == machine.member for seal in certificate.seals)
+        is_own = any(seal.validator == machine.peer_name for seal in certificate.seals)
         is_unknown = certificate.height > (0 if record is None else record.height)
         is_unknown = is_unknown and certificate.height not in self._commit_heights[name]
         if is_own and is_unknown and process.node.engine.replica.phase not in _NON_VOTING_PHASES:

@@ -118,7 +118,7 @@ class CommitWithholder(Adversary):
         if isinstance(signed.message, Commit):
             return ()
         validators, machines = self.simulation.validators.current, self.simulation.machines
-        voters = [name for name in self.others() if machines[name].member in validators]
+        voters = [name for name in self.others() if machines[name].peer_name in validators]
         shown = voters[: validators.quorum - 1]
         if isinstance(signed.message, PrePrepare) and frame.target not in shown:
             return ()

@@ -68,8 +68,11 @@ class Chaos:
         ]
 
     def prepare(self) -> None:
-        """Sets up the Byzantine nodes and clock drift. Call this before starting the nodes."""
+        """Sets up replicas, Byzantine nodes and clock drift. Call this before the nodes start."""
         simulation, profile = self._simulation, self._profile
+        for member, count in profile.replicas.items():
+            for _ in range(count):
+                simulation.replica(member)
         for name, kind in profile.byzantine.items():
             if kind == TWINS:
                 simulation.twin(name)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
+from chain.peers import REPLICAS_MAX
 from chain.validators import faults_max
 from simulator.consortium import NAMES
 from simulator.faults.adversaries import ADDED_ADVERSARIES, ADVERSARIES, MEMBERSHIP_ADVERSARIES
@@ -32,6 +33,7 @@ COPYCAT_SHARE: Final = 0.25
 _ON_ANY_MEMBER: Final = tuple(adversary for adversary in ADVERSARIES if adversary != COPYCAT)
 LOST_QUORUM_SHARE: Final = 0.2
 OUTAGES_SHARE: Final = 0.25
+REPLICAS_SHARE: Final = 0.2
 SUPPLY_SHARE: Final = 0.3
 LOAD_SHARE: Final = 0.2
 LARGE_LOAD_SHARE: Final = 0.6
@@ -79,6 +81,8 @@ class FaultProfile:
     """Losses of quorum per minute. Each begins during the vote on a block and can last days."""
     loses_quorum: bool = False
     """Whether the run ends with a loss of quorum that a recovery statement resolves."""
+    replicas: dict[str, int] = field(default_factory=dict)
+    """How many replicas these members have."""
 
 
 def draw(seed: int) -> FaultProfile:
@@ -114,7 +118,17 @@ def draw(seed: int) -> FaultProfile:
     profile.loses_quorum = streams["lost quorum"].random() < LOST_QUORUM_SHARE
     if streams["supply"].random() < SUPPLY_SHARE:
         profile.supply_events = 0.6
+    _draw_replicas(profile, streams["replicas"])
     return profile
+
+
+def _draw_replicas(profile: FaultProfile, rng: Random) -> None:
+    """Gives up to two honest validators replicas."""
+    if rng.random() >= REPLICAS_SHARE:
+        return
+    honest = [name for name in NAMES[: profile.n] if name not in profile.byzantine]
+    for member in rng.choices(honest, k=2):
+        profile.replicas[member] = rng.randint(1, REPLICAS_MAX)
 
 
 def _rate(rng: Random, most: float) -> float:

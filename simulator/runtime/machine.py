@@ -19,6 +19,7 @@ from chain.block import ZERO_HASH, Block
 from chain.certificate import Certificate
 from chain.genesis import Genesis
 from chain.keys import Domain, SigningKey
+from chain.peers import node_name, replica_of
 from client.genesis_file import MemberList
 from consensus.messages import MESSAGE, Message
 from consensus.votes import VOTE_RECORD, VoteRecord
@@ -198,7 +199,7 @@ class NodeProcess:
         )
         self.endpoint = Endpoint(
             machine.name,
-            machine.member,
+            machine.peer_name,
             self.events,
             self.context,
             self.power,
@@ -222,7 +223,8 @@ class NodeProcess:
 
 
 class Machine:
-    """A member's simulated machine. `name` equals `member`, except for a twin such as `a2`."""
+    """A member's simulated machine. `name` equals `member`, except for a twin such as `a2`
+    and a replica such as `a/1`."""
 
     def __init__(
         self,
@@ -237,6 +239,9 @@ class Machine:
     ) -> None:
         self.name = name
         self.member = member
+        self.replica = replica_of(name)
+        self.peer_name = node_name(member, self.replica)
+        """The name by which other nodes know this one. A twin has that of the original."""
         self.genesis = genesis
         self.members = genesis.validators.members
         self.keyring = keyring
@@ -329,9 +334,11 @@ class Machine:
             save_members=self.save_members,
             software=self.release,
             view_host=self.view_host,
+            replica=self.replica,
         )
         process.endpoint.slowness = self.slowness
-        keys = tuple(_WatchedKey(self, key, self._listener) for key in self.keyring.held)
+        held = () if self.replica else self.keyring.held
+        keys = tuple(_WatchedKey(self, key, self._listener) for key in held)
         process.node = process.events.node = assemble(parts, keys, votes)
         if self.ignores_own_votes:
             process.node.engine.replica.unrecorded_ms = _NEVER_MS

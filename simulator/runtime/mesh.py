@@ -32,16 +32,19 @@ class MachineMesh:
 
     def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
         return tuple(
-            member for member in self._members if self.send(member, channel, kind, payload)
+            member for member in self._peers() if self.send(member, channel, kind, payload)
         )
 
     def connected(self, channel: Channel) -> list[str]:
         del channel  # A simulated connection always has both channels.
-        links = self._endpoint.links
-        return [member for member in self._members if member in links]
+        return sorted(self._endpoint.links)
 
     def peers(self) -> list[PeerView]:
-        return [self._view(member) for member in self._members]
+        return [self._view(member) for member in self._peers()]
+
+    def _peers(self) -> list[str]:
+        """Returns the other members, and the replicas that are connected."""
+        return sorted({*self._members, *self._endpoint.links})
 
     def part_bytes(self, member: str) -> int:
         return self._network.part_bytes(self._endpoint, member)

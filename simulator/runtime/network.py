@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from chain.codec import Value
 from chain.errors import InvalidMessage
+from chain.peers import member_of
 from consensus.messages import PACKET, Packet
 from node.process.peer_events import PeerEvents
 from p2p.frames import PART_BYTES
@@ -243,8 +244,9 @@ class Network:
         endpoint.trusted = frozenset(members)
         if self._endpoints.get(endpoint.name) is not endpoint:
             return
-        for member in sorted(set(endpoint.links).difference(members)):
-            self._close(endpoint.links[member], "unknown")
+        for member in sorted(endpoint.links):
+            if not _accepts(endpoint, member):
+                self._close(endpoint.links[member], "unknown")
         self.dial_all()
 
     def is_linked(self, name: str, other: str) -> bool:
@@ -552,7 +554,17 @@ class Network:
 
 def _trust_each_other(endpoint: Endpoint, other: Endpoint) -> bool:
     """Returns whether two nodes know each other's TLS certificates, as they must to connect."""
-    return endpoint.member in other.trusted and other.member in endpoint.trusted
+    return (
+        _accepts(endpoint, other.member)
+        and _accepts(other, endpoint.member)
+        and (other.member in endpoint.trusted or endpoint.member in other.trusted)
+    )
+
+
+def _accepts(endpoint: Endpoint, name: str) -> bool:
+    """Returns whether a node knows the certificate of the node `name`, which is its member's."""
+    member = member_of(name)
+    return member in endpoint.trusted or member == member_of(endpoint.member)
 
 
 _GARBAGE: Final = FrameSummary("garbage")

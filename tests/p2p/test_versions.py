@@ -48,6 +48,6 @@ async def test_accepts_a_hello_with_extra_fields_from_a_later_version(harness):
     peer = await harness.raw_peer(node)
     await peer.upgrade()
     known = HANDSHAKE.encode(Hello(b"g" * 32, "mallory", "bulk", b"i" * 16, NEW))
-    longer = known[:1] + msgspec.msgpack.encode([*msgspec.msgpack.decode(known[1:]), ["more"]])
+    longer = known[:1] + msgspec.msgpack.encode([*msgspec.msgpack.decode(known[1:]), 1, ["more"]])
     assert isinstance(await peer.say(longer), Hello)
     await async_until(lambda: node.events.ups)
