@@ -14,8 +14,9 @@ from msgspec import defstruct, field, structs
 from chain.codec import Codec, Record
 from chain.genesis import Parameters
 from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyAppoint, ProxyName
+from ledger.schema.consortium import GatewayStore
 from ledger.schema.discovery import DiscoveryAction, DiscoveryAsk
-from ledger.schema.fields import BasisKind
+from ledger.schema.fields import BasisKind, Deferred
 from ledger.schema.goods import EventStrike
 from ledger.schema.quality import RecallMatch
 
@@ -35,7 +36,7 @@ ADDITIONS: Final[dict[int, tuple[object, ...]]] = {
         (AccessLog, "user"),
         (ProxyAppoint, "except_restricted"),
     ),
-    3: ((DiscoveryAsk, "user"),),
+    3: ((DiscoveryAsk, "user"), GatewayStore, (Deferred, "replica")),
 }
 """What each rules version after the first adds: a member of a union, such as an action, as its
 class; a field or parameter as `(class, name)`; and a value of a `Literal` as `(Role, value)`."""

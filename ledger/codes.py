@@ -861,7 +861,7 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The transaction lists an attachment twice.", "List each attachment once."
         ),
         "transaction.shared_attachment": Explanation(
-            "The attachment of a handover, a question or key shares is used by another action.",
+            "Another action uses the attachment of a handover, question, share or stored value.",
             "Give each action its own attachment.",
         ),
         "transaction.too_heavy": Explanation(

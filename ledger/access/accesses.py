@@ -412,7 +412,7 @@ def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -
     if not request.principal.gateway:
         # Any other sender could forge the log's next line, and keep the true one off the chain.
         raise Rejected("access.not_deferrable", "deferred")
-    key = LOCAL_LOG.key(request.author)
+    key = LOCAL_LOG.key(local_log.log_name(request.author, deferred.replica))
     known = request.state.read(key, LOCAL_LOG) or local_log.EMPTY
     if deferred.previous != known.head:
         raise Rejected("access.local_log_broken", "deferred.previous")

@@ -64,3 +64,8 @@ def next_head(action: AccessLog, deferred: Deferred) -> bytes:
     """Returns the hash of a node's local log after the read `action` is appended to it. `deferred`
     supplies the time of the read and the log's previous hash."""
     return sha256(LOCAL_ACCESS.encode(local_access(action, deferred))).digest()
+
+
+def log_name(organization: bytes, replica: int) -> bytes:
+    """Returns the name under which the state has the head of a node's local log."""
+    return organization + bytes([replica]) if replica else organization

@@ -10,7 +10,7 @@ from typing import Final, Literal, NamedTuple
 from msgspec.structs import replace
 
 from ledger.access.decision import Actor, Decision, Target, decide, target_of
-from ledger.access.local_log import EMPTY
+from ledger.access.local_log import EMPTY, log_name
 from ledger.identity.links import person_of
 from ledger.ids import OWNER_BYTES, TIME_BYTES, access_id, logged_ms, organization_owner, owner_of
 from ledger.queries import members, members_since, organizations
@@ -338,9 +338,9 @@ def is_erased(state: StateReader, digest: bytes) -> bool:
     return TOMBSTONE.get(decoded(state), digest) is not None
 
 
-def local_log(state: StateReader, member: str) -> LocalLogEntry:
-    """Returns how many local log lines `member` has committed, and the last line's hash."""
-    return LOCAL_LOG.get(decoded(state), organization_owner(member)) or EMPTY
+def local_log(state: StateReader, member: str, replica: int = 0) -> LocalLogEntry:
+    """Returns the number and last hash of the local log lines that a node has committed."""
+    return LOCAL_LOG.get(decoded(state), log_name(organization_owner(member), replica)) or EMPTY
 
 
 class _Moved(NamedTuple):

@@ -533,7 +533,8 @@ DISPUTE_OPEN: Final = Table(
 """Unresolved disputes, by the hospital that must resolve them. Those that the patient's hospital
 may not resolve are listed under an all-zero id, for other members' auditors to resolve."""
 LOCAL_LOG: Final = Table("local-log/", LocalLogEntry, binary("organization"))
-"""The last hash and the count of the committed lines of each organization's local log."""
+"""The last hash and the count of the committed lines of each organization's local log. A replica's
+number follows the organization's ID."""
 READER: Final = Table("reader/", ReaderEntry, binary("patient") + binary("reader"))
 """The names of the people who read a patient's records, encrypted for the patient."""
 STAFF_ACCESS: Final = Table(

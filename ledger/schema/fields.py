@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta
 
 from chain.codec import Record
+from chain.peers import ReplicaNumber
 from chain.types import HEX, CategoryId, Hash, Milliseconds, PrincipalId, Unsigned
 
 CATEGORIES_MAX: Final = 16
@@ -108,7 +109,8 @@ class Deferred(Record, frozen=True):
 
     `previous` and `head` are the local log's hashes before and after this access. `accessed_ms` is
     the time of the read by the node's own clock. One access can stand for several repeated reads:
-    `lines` is then the number of reads, and `accessed_ms` is the time of the first.
+    `lines` is then the number of reads, and `accessed_ms` is the time of the first. Each
+    `replica` of a member has its own log.
     """
 
     accessed_ms: Milliseconds
@@ -116,3 +118,4 @@ class Deferred(Record, frozen=True):
     head: Hash
     repeats: AccessId | None = None
     lines: Annotated[int, Meta(ge=1, le=MERGED_LINES_MAX)] = 1
+    replica: ReplicaNumber = 0

@@ -25,7 +25,7 @@ from ledger.schema.consent import (
     ProxyRevoke,
     ReaderIntroduce,
 )
-from ledger.schema.consortium import GatewayFence, GatewayMark, StorageDeclare
+from ledger.schema.consortium import GatewayFence, GatewayMark, GatewayStore, StorageDeclare
 from ledger.schema.custodians import CustodiansApprove, CustodiansName
 from ledger.schema.discovery import DiscoveryClose, DiscoverySet
 from ledger.schema.fields import StandingKey
@@ -279,6 +279,7 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
                 ErasureAttest(gone),
                 GatewayMark(digest("message")),
                 GatewayFence(bytes(32), digest("token")),
+                GatewayStore(bytes(16), None, digest("subscription")),
             ),
             harness.prepared("gateway-b", StorageDeclare(digest("bucket"))),
             harness.prepared("gateway-b", StorageDeclare(None)),

@@ -80,6 +80,7 @@ SHARED: Final = DECISIONS | {
     "emergency.close": "emergency.not_open",
     "erasure.attest": "erasure.attested_already",
     "gateway.fence": "gateway.fenced",
+    "gateway.store": "gateway.store_changed",
     "handover.accept": "handover.not_approved",
     "key.grant": "key.granted_already",
     "key.inherited": "key.granted_already",

@@ -22,6 +22,7 @@ from chain.readiness import Readiness, sign_readiness
 from chain.transaction import BODY, SIGNED
 from ledger import queries
 from ledger.actions import ACTION, kind_of
+from ledger.additions import added_after
 from ledger.codes import REJECTIONS
 from ledger.execute import Execution, admissible, check_standing
 from ledger.governance.queries import proposal as proposal_of
@@ -212,7 +213,7 @@ def test_the_recording_has_every_kind_of_action(version: int) -> None:
         for raw in block.transactions
         for action in BODY.decode(SIGNED.decode(raw).body).actions
     }
-    assert recorded == set(RULE_SETS[version].rules), (
+    assert recorded == set(RULE_SETS[version].rules).difference(added_after(version)), (
         "if the version is unpublished, add the action to SCENARIOS in edge_cases/scenarios.py "
         "and run this file with --rewrite-transcripts"
     )

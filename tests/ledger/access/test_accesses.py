@@ -377,6 +377,18 @@ def test_commits_deferred_accesses_in_order(harness: Harness) -> None:
     assert all(entry.deferred is not None for entry in entries)
 
 
+def test_each_replica_continues_its_own_local_log(harness: Harness) -> None:
+    def first_line(name: str, replica: int):
+        line = deferred(own(name), EMPTY.head)
+        numbered = msgspec.structs.replace(line.deferred, replica=replica)
+        return msgspec.structs.replace(line, deferred=numbered)
+
+    assert harness.submit("gateway-a", first_line("1", 0), first_line("2", 1)) == OK
+    assert harness.submit("gateway-a", first_line("3", 1)).code == "access.local_log_broken"
+    logs = [queries.local_log(harness.state, "hospital-a", replica) for replica in range(3)]
+    assert [log.entries for log in logs] == [1, 1, 0]
+
+
 @pytest.mark.guarantee("P62", "C6")
 def test_detects_a_tampered_local_log(harness: Harness) -> None:
     first = deferred(own("1"), EMPTY.head)

@@ -42,6 +42,7 @@ from ledger.schema.consent import (
 from ledger.schema.consortium import (
     GatewayFence,
     GatewayMark,
+    GatewayStore,
     NodeAnnounce,
     OrganizationPrefixes,
     OrganizationRemove,
@@ -990,6 +991,12 @@ def replace_fencing_token(harness: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-service", GatewayFence(token, digest(f"token {run}")))
 
 
+def replace_stored_value(_: EdgeCaseHarness, run: str) -> Scenario:
+    name, old, new = digest(f"key {run}")[:16], digest(f"old {run}"), digest(f"new {run}")
+    yield by("hospital-a-service", GatewayStore(name, None, old))
+    yield example("hospital-a-service", GatewayStore(name, old, new))
+
+
 def _announcement(harness: EdgeCaseHarness, key_name: str) -> NodeAnnounce:
     transport = key(key_name)
     node = replace(node_of(OBSERVER), transport_certificate=transport_certificate(transport))
@@ -1356,4 +1363,5 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     respond_to_verification,
     post_notice,
     replace_fencing_token,
+    replace_stored_value,
 )
