@@ -371,7 +371,7 @@ class TransactionBuilder:
     def split_key(self, key: CategoryKey, custodians: Custodians) -> None:
         """Seals a new share of a category key to each custodian, which erases earlier shares."""
         raw, shares = split(key, self.network.chain_id, custodians, self.random)
-        self.add(KeySplit(*key.name.parts, Split(self._attach(raw), shares)))
+        self.add(KeySplit(*key.name.parts, Split(self.attach(raw), shares)))
 
     def grant_share(self, access: bytes, share: CategoryKey, reader: Recipient) -> None:
         """Seals the sender's share of a category key to `reader`, who made the logged `access`."""
@@ -397,7 +397,7 @@ class TransactionBuilder:
         the public key of the member that takes over under the approved `proposal`."""
         keys, member = self.sender.organization_keys, self.sender.organization
         assert member is not None, "only a member's wallet has organization keys"
-        sealed = self._attach(seal_handover(keys, self.network.chain_id, member, successor))
+        sealed = self.attach(seal_handover(keys, self.network.chain_id, member, successor))
         hashes = tuple(key.public.hash for key in keys)
         self._actions.append(HandoverOffer(proposal, hashes, sealed))
 
@@ -562,7 +562,7 @@ class TransactionBuilder:
         version = 1
         content_id = content_id_of(key, self.network.chain_id, record, version)
         sealed = self._encrypt(content, content_id, key, label_of(content))
-        digest = self._attach(sealed.attachment)
+        digest = self.attach(sealed.attachment)
         self._references[record, version] = sealed.reference
         action = RecordPut(
             record=record,
@@ -582,7 +582,7 @@ class TransactionBuilder:
         """Encrypts `content` under `key` as the message `source`, which states `records`."""
         content_id = content_id_of(key, self.network.chain_id, source, 1)
         sealed = self._encrypt(content, content_id, key, NO_LABEL)
-        self.add(SourcePut(source, records, self._attach(sealed.attachment), sealed.key_commitment))
+        self.add(SourcePut(source, records, self.attach(sealed.attachment), sealed.key_commitment))
 
     def seal_event(self, event: bytes, document: bytes, key: CategoryKey) -> EventContent:
         """Encrypts and attaches the `document` of an EPCIS event. Returns the category, epoch,
@@ -591,7 +591,7 @@ class TransactionBuilder:
         record = event_record(name.author, event)
         content_id = content_id_of(key, self.network.chain_id, record, 1)
         sealed = self._encrypt(document, content_id, key, NO_LABEL)
-        digest = self._attach(sealed.attachment)
+        digest = self.attach(sealed.attachment)
         return EventContent(name.category, name.epoch, digest, sealed.key_commitment)
 
     def put_uploaded(self, data_key: DataKey, key: CategoryKey, digest: bytes, size: int) -> None:
@@ -619,7 +619,7 @@ class TransactionBuilder:
         `version` must be the current version number plus one. See `put` for `files`."""
         content_id = content_id_of(key, self.network.chain_id, record, version)
         sealed = self._encrypt(content, content_id, key, label_of(content))
-        digest = self._attach(sealed.attachment)
+        digest = self.attach(sealed.attachment)
         self._references[record, version] = sealed.reference
         name = key.name
         self._actions.append(
@@ -642,7 +642,7 @@ class TransactionBuilder:
         assert entry.content is not None, "a retraction has nothing to reseal"
         content_id = content_id_of(key, self.network.chain_id, record, entry.version)
         sealed = seal_content(content, content_id, key, self.random, label_of(content))
-        new = (key.name.category, key.name.epoch, self._attach(sealed.attachment))
+        new = (key.name.category, key.name.epoch, self.attach(sealed.attachment))
         old = entry.content.ciphertext
         self._actions.append(RecordReseal(record, entry.version, *new, sealed.key_commitment, old))
 
@@ -755,9 +755,10 @@ class TransactionBuilder:
 
     def _attach_sealed(self, sealed: SealedAttachment) -> bytes:
         self._left_out.update(dict.fromkeys(sealed.left_out))
-        return self._attach(sealed.raw)
+        return self.attach(sealed.raw)
 
-    def _attach(self, raw: bytes) -> bytes:
+    def attach(self, raw: bytes) -> bytes:
+        """Attaches content that is already encrypted, and returns its hash for an action."""
         digest = attachment_hash(raw, self.sender.principal)
         self._attachments[digest] = raw
         return digest

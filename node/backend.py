@@ -20,6 +20,7 @@ from ledger.actions import Action
 from ledger.prepare import Prepared
 from limits.usage import Tables
 from node.health.condition import Freshness, Reason
+from p2p.wire import ReplicaReport
 from storage.attachments import AttachmentStore
 from storage.protocols import StateSnapshot, Store
 from supply_view.answers.findings import Finding
@@ -127,6 +128,8 @@ class Backend(Protocol):
     """A running node, as seen by its API."""
 
     me: str
+    replica: int
+    """The node's number within its member `me`."""
     version: str
     genesis: Genesis
     store: Store
@@ -234,6 +237,12 @@ class Backend(Protocol):
 
     def peers(self) -> list[PeerStatus]:
         """Returns the response body of `GET /v1/peers`."""
+
+    def send_report(self, report: ReplicaReport) -> None:
+        """Sends a gateway's report to the connected replicas of this node's member."""
+
+    def on_report(self, listener: Callable[[int, ReplicaReport], None]) -> None:
+        """Calls `listener` with the number and report of each other replica of this member."""
 
     def reasons(self) -> tuple[Reason, ...]:
         """Returns the reasons that the node is not ready; empty if it is healthy."""

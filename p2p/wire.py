@@ -13,7 +13,7 @@ from chain.block import BLOCK_BYTES_MAX
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.transaction import ATTACHMENTS_MAX, INLINE_ATTACHMENT_BYTES_MAX, TRANSACTION_BYTES_MAX
-from chain.types import BlockHash, Hash, Height, TransactionId, Unsigned
+from chain.types import BlockHash, Hash, Height, Nonce, TransactionId, Unsigned
 from p2p.limits import BULK_FRAME_BYTES_MAX
 
 BATCH_TRANSACTIONS_MAX: Final = 4_096
@@ -23,6 +23,8 @@ CERTIFICATE_BYTES_MAX: Final = 65_536
 ASKED_ATTACHMENTS_MAX: Final = 1_000
 EVIDENCE_ITEMS_MAX: Final = 64
 EVIDENCE_BYTES_MAX: Final = 1_024
+REPORTED_ERASURES_MAX: Final = 256
+REPORTED_POSITIONS_MAX: Final = 1_024
 DAYS_LEFT_MAX: Final = 36_500
 CHUNK_BYTES_MAX: Final = 4 << 20
 """The maximum number of bytes of attachment content in one response to a peer."""
@@ -48,9 +50,12 @@ class Kind(IntEnum):
     ATTACHMENT_OFFER = 67
     EVIDENCE = 80
     DISK_REPORT = 96
+    REPLICA_REPORT = 97
 
 
-DROPPABLE_KINDS: Final = frozenset({Kind.ANNOUNCE, Kind.ATTACHMENT_HAVE, Kind.DISK_REPORT})
+DROPPABLE_KINDS: Final = frozenset(
+    {Kind.ANNOUNCE, Kind.ATTACHMENT_HAVE, Kind.DISK_REPORT, Kind.REPLICA_REPORT}
+)
 """The frames that a full send queue drops first, because each is repeated while it matters."""
 
 RequestNumber = Annotated[int, Meta(ge=0, le=2**32 - 1)]
@@ -194,6 +199,22 @@ class DiskReport(Record, frozen=True):
     days_left: Annotated[int, Meta(ge=0, le=DAYS_LEFT_MAX)] | None
 
 
+class ReplicaReport(Record, frozen=True):
+    """What a gateway tells the other replicas of its member. No other node gets it.
+
+    `instance` is a random ID that changes on restart, and `works` says that the sender can do
+    duties. `positions` has how far each duty has come. `erased` lists the erasures that the sender
+    has carried out, and that its member has yet to attest.
+    """
+
+    instance: Nonce
+    works: bool
+    positions: Annotated[
+        dict[Annotated[str, Meta(max_length=64)], Unsigned], Meta(max_length=REPORTED_POSITIONS_MAX)
+    ]
+    erased: Annotated[tuple[Hash, ...], Meta(max_length=REPORTED_ERASURES_MAX)]
+
+
 BulkMessage = (
     TransactionBatch
     | Announce
@@ -209,6 +230,7 @@ BulkMessage = (
     | AttachmentOffer
     | EvidenceShare
     | DiskReport
+    | ReplicaReport
 )
 _IDS_BYTES_MAX: Final = ANNOUNCED_IDS_MAX * 34 + 16
 
@@ -235,6 +257,7 @@ CODECS: Final[dict[Kind, Codec[Any]]] = {
         EvidenceShare, name="evidence", bytes_max=EVIDENCE_ITEMS_MAX * (EVIDENCE_BYTES_MAX + 3) + 16
     ),
     Kind.DISK_REPORT: Codec(DiskReport, name="disk_report", bytes_max=64),
+    Kind.REPLICA_REPORT: Codec(ReplicaReport, name="replica_report", bytes_max=128 << 10),
 }
 _KINDS: Final[dict[type[Record], Kind]] = {
     TransactionBatch: Kind.TRANSACTIONS,
@@ -251,6 +274,7 @@ _KINDS: Final[dict[type[Record], Kind]] = {
     AttachmentOffer: Kind.ATTACHMENT_OFFER,
     EvidenceShare: Kind.EVIDENCE,
     DiskReport: Kind.DISK_REPORT,
+    ReplicaReport: Kind.REPLICA_REPORT,
 }
 
 

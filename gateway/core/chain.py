@@ -19,6 +19,7 @@ from client.wallets.wallet import Wallet
 from gateway.core.contents import Contents
 from gateway.core.errors import Unavailable
 from gateway.core.locks import TimedSemaphore
+from gateway.core.siblings import Siblings
 from ledger import queries
 from ledger.access.decision import Actor, is_suspended
 from ledger.actions import Action
@@ -115,6 +116,8 @@ class Chain:
         self.is_behind = backend.is_behind
         self.confirm_current = backend.confirm_current
         self.peers = backend.peers
+        self.siblings = Siblings(backend, self.member, clock)
+        self.send_report = backend.send_report
 
         self.heights = backend.heights
         self.fresh = backend.fresh

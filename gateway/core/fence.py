@@ -4,8 +4,11 @@ A write that times out may still be committed. Its repeat would find nothing, an
 patient or resource under another ID. Such a write therefore carries the member's fencing token, and
 the ledger rejects it once the token has changed. After a start or an unknown outcome, the gateway
 replaces the token before the next lookup, so an earlier write is either found or never committed.
+
+A member's replicas share the one token. Whichever must write takes it from the other.
 """
 
+import asyncio
 from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
@@ -26,7 +29,12 @@ SUPERSEDED: Final = NodeWarning(
     "another gateway has started to write for this member, so this one has stopped writing",
     "run one gateway for each member: stop one of the two nodes, and restart the other",
 )
+YIELD_S: Final = 0.15
+"""How long replica 0 waits before it takes the token from another, and each higher number more. Two
+replicas that write at once would otherwise keep fencing each other's writes."""
 _PREFIX_BYTES: Final = TOKEN_BYTES // 2
+_NUMBERED: Final = b"replica"
+"""Starts a token, before the number of its replica. Earlier releases chose all bytes at random."""
 
 
 class _Superseded(Busy):
@@ -44,7 +52,8 @@ class Fence:
         self._chain = chain
         self._index_status = index_status
         self._replacing = TimedSemaphore()
-        self._prefix = chain.random(_PREFIX_BYTES)
+        self._number = _NUMBERED + bytes([chain.siblings.number])
+        self._prefix = self._number + chain.random(_PREFIX_BYTES - len(self._number))
         """Starts every token of this process, which thus recognizes one that is committed late."""
         self._has_held_token = False
         self._token: bytes | None = None
@@ -56,7 +65,9 @@ class Fence:
         When it returns, each write of unknown outcome is either found by lookups or can never be
         committed. Raises `Busy`, `NoQuorum`, or `Rejected` if the member may not write.
         """
-        self.check_not_superseded()
+        if self._token is None or self._token != self._on_ledger():
+            self.check_not_superseded()
+            self._token = None
         while (token := self._token) is None:
             async with self._replacing:
                 if self._token is None:
@@ -78,8 +89,15 @@ class Fence:
             raise
 
     def is_superseded(self) -> bool:
-        """Returns whether another gateway has replaced this one's token."""
-        return self._has_held_token and not self._on_ledger().startswith(self._prefix)
+        """Returns whether another gateway with this one's number has replaced its token."""
+        if not self._has_held_token:
+            return False
+        current = self._on_ledger()
+        return not (current.startswith(self._prefix) or self._is_others(current))
+
+    def _is_others(self, token: bytes) -> bool:
+        """Returns whether `token` is that of a replica with another number."""
+        return token.startswith(_NUMBERED) and not token.startswith(self._number)
 
     def check_not_superseded(self) -> None:
         """Raises `Busy` if another gateway has replaced this one's token."""
@@ -88,6 +106,8 @@ class Fence:
 
     async def _replace(self) -> None:
         """Commits a new token, unless another replacement is committed first."""
+        if self._is_others(self._on_ledger()):
+            await asyncio.sleep(YIELD_S * (1 + self._chain.siblings.number))
         # Read before the check, or a token that arrives between the two would be taken back.
         current = self._on_ledger()
         self.check_not_superseded()

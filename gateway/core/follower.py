@@ -11,7 +11,7 @@ is saved and retried later, and the rest of the block is processed normally.
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple, Protocol, runtime_checkable
@@ -174,11 +174,16 @@ class Follower:
         failures: Failures,
         lag_s: float = 0.0,
         changed: asyncio.Event | None = None,
+        *,
+        duties: Collection[str] = (),
     ) -> None:
         """`cursors` stores each consumer's progress, and `failures` the actions to retry. Each new
         block is delayed by `lag_s`, so that low-priority consumers handle several blocks together
         and leave the CPU to requests. The follower sets `changed` whenever a consumer has
-        advanced or has to wait."""
+        advanced or has to wait.
+
+        The consumers named in `duties` act for the whole member. Its replicas run them in turn."""
+        self._duties = duties
         self._changed = changed or asyncio.Event()
         self._chain = chain
         self._lag_s = lag_s
@@ -200,8 +205,15 @@ class Follower:
         """Returns the last block height that each consumer has processed, by consumer name."""
         return {state.consumer.name: state.seen for state in self._states}
 
+    def _duty_heights(self) -> dict[str, int]:
+        return {name: height for name, height in self.heights().items() if name in self._duties}
+
     async def run(self) -> None:
         """Delivers blocks to the consumers until canceled, then saves each consumer's progress."""
+        with self._chain.siblings.reporting(self._duty_heights):
+            await self._run()
+
+    async def _run(self) -> None:
         stored = await run_with_retries(self._chain, self._load_cursors)
         for state, height in zip(self._states, stored, strict=True):
             state.offered = state.done = state.durable = height
@@ -288,6 +300,7 @@ class Follower:
                 self._changed.set()
                 await self._pause(block.height)
                 for batch in state.batches(block):
+                    await self._await_turn(state.consumer, batch[-1].height)
                     if len(batch) == 1 or not await _try_batch(state.consumer, batch):
                         for single_block in batch:
                             await self._consume(state.consumer, single_block)
@@ -296,6 +309,10 @@ class Follower:
                 state.busy = False
             if failure is not None and failure[0] <= asyncio.get_running_loop().time():
                 await self._retry(state, failure[1], failure[2])
+
+    async def _await_turn(self, consumer: BlockConsumer, height: int) -> None:
+        if consumer.name in self._duties:
+            await self._chain.siblings.until_turn(consumer.name, height)
 
     async def _pause(self, height: int) -> None:
         """Waits briefly before processing the newest block, so that several blocks can be processed

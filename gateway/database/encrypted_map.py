@@ -17,6 +17,13 @@ SCHEMA: Final = Primary(
 )
 
 
+def namespaces(database: Database) -> list[str]:
+    """Returns the names of the maps that have entries."""
+    database.declare(SCHEMA)
+    with database.reading() as rows:
+        return [namespace for (namespace,) in rows.all("SELECT DISTINCT namespace FROM item")]
+
+
 class EncryptedMap:
     """An encrypted, thread-safe map in the database. Methods block and raise `DatabaseProblem`.
     Reads skip damaged entries, which stay stored until they are replaced or removed."""

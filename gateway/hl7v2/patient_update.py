@@ -233,9 +233,9 @@ def _was_confirmed(
 ) -> bool:
     if arrival.person.prior:  # Staff cannot confirm a merge or a number change.
         return False
-    history, sender = arrival.intake.history, arrival.sender.name
+    confirmations, sender = arrival.intake.history.confirmations, arrival.sender.name
     patients = identity.pseudonyms(store, known)
-    return any(history.is_confirmed(sender, patient, stated) for patient in patients)
+    return any(confirmations.is_confirmed(sender, patient, stated) for patient in patients)
 
 
 def _corrected(

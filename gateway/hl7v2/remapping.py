@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from client.builder import TransactionBuilder
 from client.bundle import objects_at
 from gateway.fhir.bundles import Entry
 from gateway.fhir.meta import RESTRICTED, labeled
@@ -173,11 +174,11 @@ class _Replay(Comparison):
         if not entries and stated <= set(self._source.records):
             return Transaction(self._context, ())
         sources, source = self._filing.intake.sources, self._filing.digest
-        return Transaction(
-            self._context,
-            entries,
-            lambda builder, written: sources.add(builder, source, {*stated, *written}, None),
-        )
+
+        def list_records(builder: TransactionBuilder, written: Sequence[bytes]) -> None:
+            sources.add(builder, source, {*stated, *written}, None)
+
+        return Transaction(self._context, entries, list_records)
 
     def _leave_out_uncertain(self, known: Known) -> None:
         """Skips the records that the message changed but does not name now. A new resource could be

@@ -200,7 +200,7 @@ async def approve_app(call: Call) -> web.Response:
     uri, challenge = request.fields["redirect_uri"], request.fields["code_challenge"]
     connections, code = call.request.app[CONNECTIONS], None
     if grantee_of(consent) == request.principal:
-        code = await call.backend.in_thread(lambda: connections.open(approval, uri, challenge))
+        code = await connections.open(approval, uri, challenge)
     if code is None:
         raise Problem(
             403,

@@ -1,7 +1,8 @@
 """The inbox: the HL7 v2 messages, FHIR writes and EPCIS requests that were not stored.
 
 Each such entry is a `gateway.mark`, so its existence outlives the database. Everything else about
-it is only in the database, where its content is encrypted. See docs/inbox.md.
+it is only in the database, where its content is encrypted, unless replicas share it. See
+docs/inbox.md.
 """
 
 import asyncio
@@ -26,12 +27,14 @@ from gateway.core.changes import Changes
 from gateway.core.follower import FollowedBlock
 from gateway.core.marks import ChainMarks
 from gateway.core.retry import run_with_retries
+from gateway.core.shared_state import SharedState
 from gateway.database import Derived, Primary
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.fhir.search.parameters import MATCH_ANY
 from gateway.index.inbox_names import InboxNames, has_patient, is_of_patient
 from gateway.index.outside_names import is_erased_record
 from gateway.index.record_index import BATCH_RECORDS_MAX
+from gateway.index.shared_inbox import KIND, SharedEntries
 from gateway.keys.vault import Vault
 from ledger.state import decoded
 from node.backend import Busy
@@ -149,7 +152,9 @@ class Inbox:
     """Stores and finds the entries, without checking permissions. Synchronous methods block, and
     those that change an entry raise the errors of `Chain.send`."""
 
-    def __init__(self, chain: Chain, vault: Vault, names: InboxNames, changes: Changes) -> None:
+    def __init__(
+        self, chain: Chain, vault: Vault, names: InboxNames, changes: Changes, shared: SharedState
+    ) -> None:
         self._chain, self._database, self.names = chain, vault.database, names
         self.changes = changes
         changes.on_loss.append(self.note_loss)
@@ -170,6 +175,12 @@ class Inbox:
         self._about_anyone: tuple[object, list[bytes]] = (None, [])
         """The latest result of `about_anyone`, and its revision."""
         self._being_added: list[Mapping[bytes, Rejection]] = []
+        self._shared = shared
+        entries = SharedEntries(
+            self._database, self._labels, self._next_number, self._adopted, self._closed_elsewhere
+        )
+        shared.register(KIND, entries)
+        shared.on_outside_change(self._note_change)
 
     def _note_change(self) -> None:
         self._revision = object()
@@ -207,11 +218,12 @@ class Inbox:
             return
         new = await self._chain.in_thread(lambda: self._without_repeats(rejections))
         if not new:
+            await self._shared.flush()  # The first attempt may not have been shared.
             return
         self._being_added.append(new)
         try:
             header = await self._commit([self._term(new[entry]) + entry for entry in new])
-            await self._chain.in_thread(lambda: self._store(new, header))
+            await self._shared.change(lambda: self._store(new, header))
         finally:
             self._being_added.remove(new)
             self._note_change()
@@ -252,6 +264,7 @@ class Inbox:
         with self.changes.counted():
             for entry, rejection in rejections.items():
                 self._insert(entry, rejection, header.height, header.timestamp_ms)
+                self._shared.note_change(KIND, entry)
             self.expire()
         self._note_change()
 
@@ -287,7 +300,7 @@ class Inbox:
             sealed = self._database.keys.seal(msgspec.msgpack.encode(content), "inbox", entry)
             is_always_listed = rejection.hides_goods or rejection.may_have_sales
             is_searchable = not is_always_listed and content.text() is not None
-            number = max(self.last_number(), self._highest_number) + 1
+            number = self._next_number()
             rows.run(
                 "INSERT INTO inbox_content (number, message, kept_ms, size, is_searchable,"
                 " has_patient, sealed) VALUES (?, ?, ?, ?, ?, ?, ?)",
@@ -298,6 +311,18 @@ class Inbox:
             )
         return "kept"
 
+    def _next_number(self) -> int:
+        return max(self.last_number(), self._highest_number) + 1
+
+    def _adopted(self, entry: bytes, was_erased: bool) -> None:  # noqa: FBT001 - a callback
+        """Keeps an entry from another replica from undoing an erasure."""
+        content = self.content(entry)
+        if content is not None and (was_erased or self.names.has_erased_pseudonym(content.names)):
+            self._drop([entry], "erased")
+
+    def _closed_elsewhere(self, entry: bytes) -> None:
+        self._close([entry], self._chain.tip().height)
+
     async def dismiss(self, entries: Collection[bytes]) -> int:
         """Closes the entries with these IDs, and returns how many were open."""
         if not entries:
@@ -305,7 +330,7 @@ class Inbox:
         listed = await self._chain.in_thread(lambda: self.open_among(entries))
         if listed:
             header = await self._commit([_DISMISSED + entry for entry in listed])
-            await self._chain.in_thread(lambda: self._close(listed, header.height))
+            await self._shared.change(lambda: self._close(listed, header.height))
         return len(listed)
 
     async def _commit(self, values: list[bytes]) -> Header:
@@ -347,6 +372,7 @@ class Inbox:
                 self._labels.remove(entry)
                 for table in ("rejected_goods", "inbox_entry", "inbox_content", "inbox_name"):
                     rows.run(f"DELETE FROM {table} WHERE message = ?", (entry,))  # noqa: S608
+                self._shared.note_change(KIND, entry)
         self._note_change()
 
     # Losing content. The entries stay.
@@ -384,10 +410,12 @@ class Inbox:
         names = self.names.of_person(owner)
         mentioning = self._mentioning(self.names.spellings(names))
         with self._database.writing() as rows:
-            self._drop({*self.naming(names), *mentioning}, "erased")
+            found = {*self.naming(names), *mentioning}
+            entries = {entry for entry in found if not self._shared.is_spared(KIND, entry)}
+            self._drop(entries, "erased")
             if category is None and record is None:
-                delete = "DELETE FROM inbox_name WHERE name = ?"
-                rows.many(delete, [(self._tag(name),) for name in names])
+                delete = "DELETE FROM inbox_name WHERE name = ? AND message = ?"
+                rows.many(delete, [(self._tag(name), entry) for name in names for entry in entries])
         self._note_change()
 
     def _mentioning(self, words: Iterable[str]) -> list[bytes]:
@@ -410,6 +438,8 @@ class Inbox:
             rows.many("DELETE FROM inbox_content WHERE message = ?", zip(entries))
             update = "UPDATE inbox_entry SET content = ? WHERE message = ?"
             rows.many(update, [(reason, entry) for entry in entries])
+            for entry in entries:
+                self._shared.note_change(KIND, entry)
 
     # Finding entries.
 

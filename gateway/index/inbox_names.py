@@ -118,6 +118,12 @@ class InboxNames:
         erased = self._outside_names.erased_numbers(_values("number", names))
         return not all(map(self._outside_names.holders, erased))
 
+    def has_erased_pseudonym(self, names: Collection[str]) -> bool:
+        """Like `has_erased`, but ignores numbers and ids, so it needs no index."""
+        state = decoded(self._chain.state)
+        owners = map(bytes.fromhex, _values("owner", names))
+        return any(scope_of(state, owner).erased for owner in owners)
+
     def _owners(self, names: Collection[str]) -> set[bytes]:
         owners = set(map(bytes.fromhex, _values("owner", names)))
         for suffix in map(bytes.fromhex, _values("id", names)):

@@ -271,7 +271,8 @@ class OutsideNames(BlockConsumer):
                     hidden.update(self._names_in_content(state, owner, erased))
                 except DamagedRow:  # It cannot be rebuilt, and the erasure must still delete it.
                     _LOG.error("a row is damaged, so a feed may bring back some erased records")
-        if is_lost:
+        # With replicas, the one that wrote the records has their names, and publishes them.
+        if is_lost and not self._chain.siblings.others():
             self.on_lost()
         self._store(
             [(record[-SUFFIX_BYTES:], day, erased[record]) for record in erased], is_on_chain=True

@@ -312,4 +312,5 @@ async def follow_in_memory(chain: Chain, consumers: Sequence[BlockConsumer], sta
         heights = cursors.Cursors(scratch)
         for consumer in consumers:
             await chain.in_thread(partial(heights.advance, consumer.name, start))
-        await Follower(chain, heights, consumers, Failures(scratch, chain, RETRY_S)).run()
+        failures, duties = Failures(scratch, chain, RETRY_S), [duty.name for duty in consumers]
+        await Follower(chain, heights, consumers, failures, duties=duties).run()

@@ -211,6 +211,7 @@ async def complete_changes(chain: Chain) -> None:
     could not do this, because an idle network produces no blocks."""
     while True:
         await asyncio.sleep(CHANGES_POLL_S)
+        await chain.siblings.until_first()
         await complete_due_changes(chain)
 
 

@@ -92,6 +92,7 @@ async def erase_joined_shares(chain: Chain) -> None:
         if not (pairs := delaying_pairs(decoded(chain.state), chain.member)):
             await asyncio.sleep(POLL_S)
             continue
+        await chain.siblings.until_first()
         page = await chain.in_thread(
             partial(KEY_SPLIT.page, chain.state, b"", TRANSACTION_SPLITS_MAX, after)
         )
@@ -143,6 +144,7 @@ class KeySplitter(BlockConsumer):
             if goal is None or self._after is None:
                 await asyncio.sleep(POLL_S)
                 continue
+            await self._chain.siblings.until_first()
             names, after = await self._chain.in_thread(partial(self._page, goal, self._after))
             if await self._repair(goal, names):
                 self._after = after

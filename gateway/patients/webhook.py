@@ -65,7 +65,8 @@ class PatientWebhook:
             {"height": block.height, "patients": sorted(patient.hex() for patient in patients)}
         )
         pauses = backoff(RETRY_S_MIN, RETRY_S_MAX)
-        while patients and self.wants(block):
+        siblings = self._chain.siblings
+        while patients and self.wants(block) and siblings.furthest(self.name) < block.height:
             self.problem = await self._post(body)
             if self.problem is None:
                 return

@@ -114,13 +114,20 @@ class DeferredAccesses:
 
     async def _committed_state(self) -> LocalLogEntry:
         chain = self._chain
-        return await chain.in_thread(lambda: patient_queries.local_log(chain.state, chain.member))
+        return await chain.in_thread(
+            lambda: patient_queries.local_log(chain.state, chain.member, chain.siblings.number)
+        )
 
     async def _pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
         return await self._chain.in_thread(lambda: self._lines.pending(known))
 
     async def _commit(self, part: Sequence[AccessLog]) -> None:
-        committed = await self._chain.commit_actions(*_merged(part))
+        number = self._chain.siblings.number
+        actions = [
+            replace(action, deferred=replace(_deferred(action), replica=number))
+            for action in _merged(part)
+        ]
+        committed = await self._chain.commit_actions(*actions)
         await self._chain.in_thread(lambda: self._lines.committed(_deferred(part[-1]).head))
         _LOG.info("committed %d deferred accesses at height %d", len(part), committed.height)
 

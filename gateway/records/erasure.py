@@ -7,14 +7,17 @@ Every step is idempotent, so the work is simply repeated after a crash.
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Final, Protocol
 
 from chain.errors import InvalidMessage, Rejected
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.follower import BlockConsumer, FollowedBlock
+from gateway.core.retry import run_with_retries
+from gateway.core.shared_state import SharedState
 from gateway.database import Database
+from gateway.database.encrypted_map import EncryptedMap
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.ids import owner_of
@@ -25,6 +28,7 @@ from ledger.schema.person import RecordMove
 from ledger.state import decoded
 from node.backend import Busy, CopiesRemainError
 from node.blocks.objects import fingerprint
+from p2p.wire import REPORTED_ERASURES_MAX
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 DECLARE_POLL_S: Final = 1.0
@@ -74,6 +78,7 @@ class Eraser(BlockConsumer):
         forget: Sequence[Forget],
         has_former_database: Callable[[], bool],
         indexed: Callable[[], Awaitable[None]],
+        shared: SharedState,
     ) -> None:
         """Each `forget` callback deletes one component's data, and `database` is then purged of the
         deleted rows. `indexed()` waits for the record index to catch up. `has_former_database()` is
@@ -85,6 +90,14 @@ class Eraser(BlockConsumer):
         self._names = names
         self._chain = chain
         self._forget = list(forget)
+        self._shared = shared
+        self._stored_unattested = EncryptedMap(database, "unattested erasures")
+        self.unattested: set[bytes] = set()
+        """The erasures that this replica has carried out, and that wait for the others."""
+
+    async def load_unattested(self) -> None:
+        stored = await run_with_retries(self._chain, self._stored_unattested.items)
+        self.unattested.update(erasure for erasure, _ in stored)
 
     def add_forget_hook(self, forget: Forget) -> None:
         self._forget.append(forget)
@@ -120,12 +133,12 @@ class Eraser(BlockConsumer):
         )
 
     async def _erase(self, erasure: bytes, entry: ErasureEntry) -> None:
+        await self._shared.catch_up()  # Otherwise, values that it must delete could come later.
         await self._chain.in_thread(partial(self._names.remember, erasure))
         for record in entry.records or (None,):
-            await self._chain.in_thread(
-                partial(self.forget, owner_of(erasure), entry.category, record)
-            )
+            await self._chain.in_thread(partial(self._forget_for, erasure, entry.category, record))
         await self._chain.in_thread(self._database.purge)
+        await self._shared.flush()
         # The attachments were marked as erased before their tombstones entered the state.
         await self._chain.finish_erasures()
         try:
@@ -134,24 +147,51 @@ class Eraser(BlockConsumer):
             _LOG.warning("erased names reach the chain only with the next erasure: %s", error.code)
         await self._attest(erasure)
 
+    def _forget_for(self, erasure: bytes, category: bytes | None, record: bytes | None) -> None:
+        is_replay = self._shared.is_in_use() and not self._is_required(erasure)
+        with self._shared.replaying_erasure() if is_replay else nullcontext():
+            self.forget(owner_of(erasure), category, record)
+
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
         """Deletes the gateway's data about `record`. If that is None, deletes the data about
         `category` or, if that is None too, all data about `owner`. Blocking."""
         for forget in self._forget:
             forget(owner, category, record)
 
-    async def _attest(self, erasure: bytes) -> None:
-        def is_required() -> bool:
-            """Returns whether this member must confirm the erasure on the chain. Members that
-            joined later need not."""
-            listed = patient_queries.attestations(self._chain.state, erasure)
-            return (self._chain.member, None) in listed
+    def _is_required(self, erasure: bytes) -> bool:
+        """Returns whether this member has yet to confirm the erasure on the chain. Members that
+        joined later need not."""
+        listed = patient_queries.attestations(self._chain.state, erasure)
+        return (self._chain.member, None) in listed
 
-        if not await self._chain.in_thread(is_required):
+    async def _attest(self, erasure: bytes) -> None:
+        if not await self._chain.in_thread(partial(self._is_required, erasure)):
             return
         if await self._chain.in_thread(self._has_former_database):
             raise CopiesRemainError
         await self._chain.finish_erasures(erasure)
+        if self._chain.siblings.others():
+            await self._chain.in_thread(partial(self._stored_unattested.put, erasure, b""))
+            self.unattested.add(erasure)
+        else:
+            await self._commit_attestation(erasure)
+
+    async def attest_jointly(self) -> None:
+        """Attests each erasure that all listed replicas report as carried out. Raises the errors of
+        `Chain.send`."""
+        for erasure in sorted(self.unattested)[:REPORTED_ERASURES_MAX]:
+            if not await self._chain.in_thread(partial(self._is_required, erasure)):
+                await self._chain.in_thread(partial(self._stored_unattested.remove, erasure))
+                self.unattested.remove(erasure)
+            elif self._chain.siblings.is_first() and self._is_done_everywhere(erasure):
+                await self._commit_attestation(erasure)
+
+    def _is_done_everywhere(self, erasure: bytes) -> bool:
+        siblings = self._chain.siblings
+        done = {number for number, report in siblings.running().items() if erasure in report.erased}
+        return done == siblings.others() and not siblings.duplicated()
+
+    async def _commit_attestation(self, erasure: bytes) -> None:
         try:
             await self._chain.commit_actions(ErasureAttest(erasure))
         except Rejected as error:

@@ -50,6 +50,7 @@ class InboxFlags:
         self._inbox.on_change = partial(loop.call_soon_threadsafe, changed.set)
         try:
             while True:
+                await self._chain.siblings.until_first()
                 changed.clear()
                 try:
                     await self.update()

@@ -17,6 +17,7 @@ from client.crypto.note import RECIPIENTS_MAX
 from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
 from gateway.core.operator_file import OperatorFile, by_principal
+from gateway.core.shared_state import SharedState
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.keys.key_grants import logged_accesses, may_have_access
 from gateway.keys.resealing import KEY_CHANGES, principals_with_new_keys
@@ -113,8 +114,9 @@ class ReaderIntroducer:
     name = "introduce"
     kinds: frozenset[type[Action]] = KEY_CHANGES | {AccessLog, DiscoveryAnswer}
 
-    def __init__(self, chain: Chain, staff: StaffNames) -> None:
+    def __init__(self, chain: Chain, staff: StaffNames, shared: SharedState) -> None:
         self._chain = chain
+        self._shared = shared
         self._staff = staff
 
     def wants(self, block: FollowedBlock) -> bool:
@@ -126,6 +128,7 @@ class ReaderIntroducer:
     async def consume(self, block: FollowedBlock) -> None:
         """Sends each patient the encrypted names of this organization's staff who read their
         records in `block`."""
+        await self._shared.catch_up()  # Another replica may have learned the name.
         due = await self._chain.in_thread(lambda: self._find_pending(block))
         for start in range(0, len(due), TRANSACTION_NAMES_MAX):
             part = due[start : start + TRANSACTION_NAMES_MAX]

@@ -144,6 +144,14 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
         "The patient webhook does not accept notifications. `medlock status` has the cause under "
         "`gateway.patient_webhook`."
     ),
+    "replica.down": (
+        "A replica of this member does not report. The member attests no erasures until it returns "
+        "or is removed."
+    ),
+    "replica.duplicate": (
+        "Two machines run with the same replica number. The member attests no erasures until one "
+        "of them has been stopped for a minute."
+    ),
     "keys.administrator_wallet": (
         "An administrator's wallet is in `DIR/keys`. "
         "[Move it off the server](docs/production.md#go-live-checklist)."

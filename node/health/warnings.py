@@ -48,6 +48,8 @@ WarningCode = Literal[
     "gateway.superseded",
     "gateway.time_zone",
     "gateway.patient_systems",
+    "replica.down",
+    "replica.duplicate",
 ]
 WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
 

@@ -302,7 +302,7 @@ class Forger:
                 raw = seal_category_key(key, chain_id, self._readers(owner)).raw
             else:
                 raw = self.rng.randbytes(40)
-            action = _with_field(action, re.findall(r"\w+", path), builder._attach(raw))
+            action = _with_field(action, re.findall(r"\w+", path), builder.attach(raw))
         return action
 
     def _readers(self, owner: bytes) -> list[Recipient]:

@@ -63,6 +63,7 @@ class Consumers:
             hooks,
             lambda: False,
             lambda: asyncio.sleep(0),
+            gateway.shared,
         )
 
     @asynccontextmanager

@@ -8,7 +8,7 @@ from typing import Final
 from client.fhir_json import Value, canonical
 from gateway.core.chain import Chain
 from gateway.core.locks import TimedSemaphore
-from gateway.database.encrypted_map import EncryptedMap
+from gateway.core.shared_map import SharedMap
 from gateway.epcis.model.query import Query, QueryContext, from_document
 from gateway.epcis.problem import EpcisProblem, not_found
 from gateway.epcis.service.stored_queries import (
@@ -27,7 +27,7 @@ QUERIES_MAX: Final = 1_000
 class Queries:
     """The gateway's named queries, cached in memory and stored in the database."""
 
-    def __init__(self, chain: Chain, storage: EncryptedMap) -> None:
+    def __init__(self, chain: Chain, storage: SharedMap) -> None:
         self._chain = chain
         self._storage = storage
         self._queries: dict[str, NamedQuery] = {}
@@ -37,10 +37,11 @@ class Queries:
 
     async def load(self) -> None:
         """Loads the stored queries. Must be called before any other method."""
-        stored, count = await self._chain.in_thread(
-            lambda: (self._storage.values(NAMED_QUERY.decode), len(self._storage))
-        )
-        self._queries = {query.name: query for query in stored}
+        async with self._changing:
+            stored, count = await self._chain.in_thread(
+                lambda: (self._storage.values(NAMED_QUERY.decode), len(self._storage))
+            )
+            self._queries = {query.name: query for query in stored}
         self.has_damaged = len(stored) < count
 
     def usage(self) -> Usage:
@@ -68,7 +69,7 @@ class Queries:
         query = NamedQuery(name, caller, self._chain.clock.wall_ms(), raw)
         async with self._changing:
             self._check_capacity(query)
-            await self._chain.in_thread(
+            await self._storage.shared.change(
                 lambda: self._storage.add(name.encode(), NAMED_QUERY.encode_checked(query))
             )
             self._queries[name] = query
@@ -112,7 +113,7 @@ class Queries:
     async def delete(self, name: str) -> None:
         async with self._changing:
             self.get(name)
-            await self._chain.in_thread(lambda: self._storage.remove(name.encode()))
+            await self._storage.shared.change(lambda: self._storage.remove(name.encode()))
             del self._queries[name]
 
     def this_year(self) -> int:

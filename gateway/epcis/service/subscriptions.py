@@ -21,8 +21,8 @@ from client.fhir_json import Number, Value, canonical
 from gateway.core.chain import Chain
 from gateway.core.locks import TimedSemaphore
 from gateway.core.retry import run_with_retries
+from gateway.core.shared_map import SharedMap
 from gateway.core.webhooks import RETRY_S_MAX, DeliveryError, Fault, Terms, Webhooks, check_target
-from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.model.documents import EpcFormat, ResultEvent, instant, query_document
 from gateway.epcis.model.facets import time_ms
 from gateway.epcis.model.schedule import invalid_controls, schedule_of
@@ -72,7 +72,7 @@ class Subscriptions:
         events: Events,
         indexer: EventIndexer,
         queries: Queries,
-        storage: EncryptedMap,
+        storage: SharedMap,
         *,
         hosts: Collection[str],
     ) -> None:
@@ -90,20 +90,24 @@ class Subscriptions:
         self._queue: asyncio.Queue[bytes] = asyncio.Queue()
 
     async def load(self) -> None:
-        """Loads the stored subscriptions. Call it once, right after loading the queries."""
-        subscriptions = await self._chain.in_thread(
-            partial(self._storage.values, SUBSCRIPTION.decode)
-        )
-        for subscription in subscriptions:
+        """Runs exactly the stored subscriptions. Call it right after loading the queries."""
+        async with self._changing:
+            stored = await self._chain.in_thread(partial(self._storage.values, SUBSCRIPTION.decode))
+            for name in self._subscriptions.keys() - {subscription.id for subscription in stored}:
+                self._stop(name)
+            for subscription in stored:
+                if subscription.id not in self._subscriptions:
+                    await self._resume(subscription)
+
+    async def _resume(self, subscription: Subscription) -> None:
+        if self._queries.find(subscription.query) is not None:
+            self._subscriptions[subscription.id] = subscription
+            self._queue.put_nowait(subscription.id)
+        elif self._queries.has_damaged:
+            self._subscriptions[subscription.id] = subscription  # It waits for `create_query`.
+        elif not self._storage.shared.is_in_use():  # Otherwise, its query may be about to arrive.
             # A write reported as failed may have been committed and outlived its query.
-            if self._queries.find(subscription.query) is None and not self._queries.has_damaged:
-                await self.delete(subscription)
-        for subscription in subscriptions:
-            if self._queries.find(subscription.query) is not None:
-                self._subscriptions[subscription.id] = subscription
-                self._queue.put_nowait(subscription.id)
-            elif self._queries.has_damaged:
-                self._subscriptions[subscription.id] = subscription  # It waits for `create_query`.
+            await self.delete(subscription)
 
     def __len__(self) -> int:
         return len(self._subscriptions)
@@ -136,7 +140,7 @@ class Subscriptions:
             if "initialRecordTime" not in document:
                 subscription = await self._after(subscription, self._indexer.progress.settled)
             raw = SUBSCRIPTION.encode_checked(subscription)
-            await self._chain.in_thread(lambda: self._storage.add(subscription.id, raw))
+            await self._storage.shared.change(lambda: self._storage.add(subscription.id, raw))
             self._subscriptions[subscription.id] = subscription
         self._queue.put_nowait(subscription.id)
         return subscription
@@ -223,10 +227,13 @@ class Subscriptions:
 
     async def delete(self, subscription: Subscription) -> None:
         """Durably deletes a subscription and stops its deliveries."""
-        await self._chain.in_thread(lambda: self._storage.remove(subscription.id))
-        self._subscriptions.pop(subscription.id, None)
-        self.webhooks.errors.pop(subscription.id, None)
-        task = self._tasks.pop(subscription.id, None)
+        await self._storage.shared.change(lambda: self._storage.remove(subscription.id))
+        self._stop(subscription.id)
+
+    def _stop(self, name: bytes) -> None:
+        self._subscriptions.pop(name, None)
+        self.webhooks.errors.pop(name, None)
+        task = self._tasks.pop(name, None)
         if task is not None:
             task.cancel()
 
@@ -246,6 +253,10 @@ class Subscriptions:
             await self._queries.delete(name)
 
     # Delivery.
+
+    def positions(self) -> dict[str, int]:
+        """Returns the last event that each subscription has handled, for the other replicas."""
+        return {_duty(name): stored.sent for name, stored in self._subscriptions.items()}
 
     async def run(self) -> None:
         async with self.webhooks.opened(), asyncio.TaskGroup() as tasks:
@@ -269,11 +280,21 @@ class Subscriptions:
                 due_ms = following
                 await until(self._chain.clock, due_ms)
             try:
+                await self._take_over(name)
                 await self._send_new(name)
             except Exception as error:  # noqa: BLE001 - one subscription does not end the node
                 kind = type(error).__name__
                 _LOG.error("a subscription failed with an unexpected error: %s", kind)
                 await asyncio.sleep(RETRY_S_MAX)
+
+    async def _take_over(self, name: bytes) -> None:
+        """Waits until this replica is the one to deliver, and skips what another has delivered."""
+        siblings = self._chain.siblings
+        await siblings.until_first()
+        subscription, sent = self._subscriptions.get(name), siblings.furthest(_duty(name))
+        if subscription is not None and sent > subscription.sent:
+            await self._indexer.wait_until_settled_past(sent - 1)
+            self._subscriptions[name] = await self._after(subscription, sent)
 
     async def _rewind_other_history(self, subscription: Subscription) -> None:
         """Restarts a subscription from its `initialRecordTime` if its last handled event is not on
@@ -355,6 +376,10 @@ class Subscriptions:
         state, caller = self._chain.state, subscription.caller
         keys = ledger_queries.sender_keys(state, caller, self._chain.next_block_ms())
         return bool(keys) and ledger_queries.is_active(state, caller, subscription.term)
+
+
+def _duty(subscription: bytes) -> str:
+    return f"events {subscription.hex()}"
 
 
 async def until(clock: Clock, at_ms: int) -> None:

@@ -16,7 +16,8 @@ from gateway.core.chain import Chain
 from gateway.core.fair_executor import FairExecutor
 from gateway.core.locks import TimedSemaphore
 from gateway.core.retry import RETRY_S_MAX
-from gateway.database.encrypted_map import EncryptedMap
+from gateway.core.shared_map import SharedMap
+from gateway.core.shared_state import SharedState
 from gateway.epcis.service.captures import Captures
 from gateway.epcis.service.event_documents import EventDocuments
 from gateway.epcis.service.event_index import EventIndex
@@ -64,7 +65,7 @@ DEFAULTS: Final = EpcisSettings()
 class Supply:
     """The gateway's EPCIS services: capture, indexing, queries and subscriptions."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one argument per dependency
         self,
         chain: Chain,
         vault: Vault,
@@ -74,6 +75,7 @@ class Supply:
         settings: EpcisSettings,
         *,
         inbox: Inbox,
+        shared: SharedState,
     ) -> None:
         self._chain = chain
         self.executor = executor
@@ -98,23 +100,27 @@ class Supply:
             settings.parties_file,
             settings.affirms,
         )
-        self.queries = Queries(chain, EncryptedMap(database, QUERIES_NAMESPACE))
+        self.queries = Queries(chain, SharedMap(database, QUERIES_NAMESPACE, shared))
         self.subscriptions = Subscriptions(
             chain,
             self.events,
             self.indexer,
             self.queries,
-            EncryptedMap(database, SUBSCRIPTIONS_NAMESPACE),
+            SharedMap(database, SUBSCRIPTIONS_NAMESPACE, shared),
             hosts=settings.hosts,
         )
         self._loading = TimedSemaphore()
         self._loaded = False
+        self._outdated = asyncio.Event()
+        """Set when the database may have other queries or subscriptions than those in memory."""
+        shared.on_outside_change(self._outdated.set)
 
     async def load(self) -> None:
         """Loads the named queries, subscriptions and queued capture jobs on first use, because
         a node must start even if its database is down. Raises `Busy` while it is down."""
         async with self._loading:
             if self._loaded:
+                await self._reload_if_outdated()
                 return
             await self.indexer.load()
             await self.queries.load()
@@ -123,16 +129,37 @@ class Supply:
             self.captures.resume(queued)
             self._loaded = True
 
+    async def _reload_if_outdated(self) -> None:
+        if not self._outdated.is_set():
+            return
+        self._outdated.clear()
+        try:
+            await self.queries.load()
+            await self.subscriptions.load()
+        except BaseException:
+            self._outdated.set()
+            raise
+
+    async def _follow_database(self) -> None:
+        while True:
+            await self._outdated.wait()
+            try:
+                await self.load()
+            except Busy:
+                await asyncio.sleep(RETRY_S_MAX)
+
     async def run(self) -> None:
         while not self._loaded:
             try:
                 await self.load()
             except Busy:
                 await asyncio.sleep(RETRY_S_MAX)
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self.indexer.run(), name="awaited events")
-            tasks.create_task(self.captures.run(), name="capture jobs")
-            tasks.create_task(self.subscriptions.run(), name="subscriptions")
+        with self._chain.siblings.reporting(self.subscriptions.positions):
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self.indexer.run(), name="awaited events")
+                tasks.create_task(self.captures.run(), name="capture jobs")
+                tasks.create_task(self.subscriptions.run(), name="subscriptions")
+                tasks.create_task(self._follow_database(), name="shared queries")
 
     def is_capturing(self, member: str) -> bool:
         return member == self._chain.member and (not self._loaded or bool(self.captures.queued))

@@ -100,11 +100,12 @@ async def _close(chain: Chain, question: bytes) -> None:
 async def close_abandoned(chain: Chain) -> None:
     """Closes the questions that a restart, an outage or a caller who left has kept open: all at
     startup, and then those that outlast the time for answers. Runs until canceled."""
-    overdue = _open_questions(chain)
+    # Another replica may still be waiting for the answers to its questions.
+    overdue = set() if chain.siblings.others() else _open_questions(chain)
     while True:
         still_open = _open_questions(chain)
         for question in sorted(overdue & still_open):
-            if chain.can_commit():
+            if chain.can_commit() and chain.siblings.is_first():
                 await _close(chain, question)
         overdue = still_open
         await asyncio.sleep(ANSWERS_S)

@@ -84,6 +84,7 @@ class RecallWatch(BlockConsumer):
     async def _check_due(self) -> None:
         pauses = backoff(_RETRY_S_MIN, self._interval_s)
         while self._due:
+            await self._chain.siblings.until_first()
             due, self._due = self._due, set()
             try:
                 await self._check(due)

@@ -18,6 +18,7 @@ from gateway.core.errors import Erased
 from gateway.core.failures import Failures
 from gateway.core.follower import BlockConsumer, FollowedBlock, Follower
 from gateway.core.retry import run_with_retries
+from gateway.core.siblings import REPORT_S
 from gateway.core.webhooks import Webhooks
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.fhir.identity import instant
@@ -74,6 +75,10 @@ class Notifier(BlockConsumer):
         self._saving = threading.Lock()
         self._unsent_ms: int | None = None
         """The earliest match since the current attempt to deliver began."""
+        self._latest_ms = max(subscription.examined_ms, subscription.pending_ms or 0)
+        """No match that has been found is later than this."""
+        self._examining_ms = 0
+        """The time of the last block of the batch that is being examined."""
         self._matched = asyncio.Event()
         self._stopped = asyncio.Event()
 
@@ -115,6 +120,7 @@ class Notifier(BlockConsumer):
         """Stores the time of the earliest match in `block`, for delivery."""
         if await self._chain.in_thread(self._has_ended):
             return
+        self._examining_ms = (block.parts or (block,))[-1].timestamp_ms
         if self.subscription.criteria == CONSENTS:
             await self._examine_consents(block)
         else:
@@ -168,13 +174,24 @@ class Notifier(BlockConsumer):
 
     # Delivering.
 
+    def delivered_ms(self) -> int:
+        """Returns the block time up to which the receiver has acknowledged every match."""
+        examined_ms = self._time_of(self.follower.heights()[self.name])
+        pending_ms = self.subscription.pending_ms
+        return examined_ms if pending_ms is None else min(examined_ms, pending_ms - 1)
+
     async def _deliver(self) -> None:
-        subscription = self.subscription
+        """Every replica examines the blocks, but only the first one delivers."""
+        subscription, siblings = self.subscription, self._chain.siblings
         while True:
             self._matched.clear()
-            since_ms = await self._chain.in_thread(self._begin_attempt)
+            is_first, delivered_ms = siblings.is_first(), siblings.furthest(self.name)
+            since_ms = await self._chain.in_thread(partial(self._begin_attempt, delivered_ms))
             if since_ms is None:
                 await self._matched.wait()
+                continue
+            if not is_first:
+                await asyncio.sleep(REPORT_S)
                 continue
             headers = (*subscription.headers, (SINCE_HEADER, instant(since_ms)))
             fault = await self._webhooks.post(
@@ -190,14 +207,19 @@ class Notifier(BlockConsumer):
 
     def _note(self, at_ms: int) -> None:
         with self._saving:
+            self._latest_ms = max(self._latest_ms, self._examining_ms)
             self._unsent_ms = min(at_ms, self._unsent_ms or at_ms)
             pending_ms = min(at_ms, self.subscription.pending_ms or at_ms)
             self._save(replace(self.subscription, pending_ms=pending_ms))
 
-    def _begin_attempt(self) -> int | None:
-        """Returns the time to deliver, if any."""
+    def _begin_attempt(self, delivered_ms: int) -> int | None:
+        """Returns the time to deliver, if any. Another replica has come up to `delivered_ms`."""
         with self._saving:
             self._unsent_ms = None
+            pending_ms = self.subscription.pending_ms
+            if pending_ms is not None and pending_ms <= delivered_ms:
+                rest_ms = None if self._latest_ms <= delivered_ms else delivered_ms + 1
+                self._save(replace(self.subscription, pending_ms=rest_ms))
             return None if self._has_ended() else self.subscription.pending_ms
 
     def _acknowledge(self) -> None:

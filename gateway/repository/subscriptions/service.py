@@ -8,8 +8,8 @@ from typing import Final
 from gateway.core.failures import Failures
 from gateway.core.locks import TimedSemaphore
 from gateway.core.retry import RETRY_S_MAX, run_with_retries
+from gateway.core.shared_map import SharedMap
 from gateway.core.webhooks import Webhooks
-from gateway.database.encrypted_map import EncryptedMap
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import problem
 from gateway.index.used_keys import key_reused
@@ -44,13 +44,16 @@ class FhirSubscriptions:
         self._chain = store.chain
         self._failures = failures
         self._hosts = hosts
-        self._storage = EncryptedMap(store.vault.database, NAMESPACE)
-        self._consents_storage = EncryptedMap(store.vault.database, CONSENTS_NAMESPACE)
+        self._storage = SharedMap(store.vault.database, NAMESPACE, store.shared)
+        self._consents_storage = SharedMap(store.vault.database, CONSENTS_NAMESPACE, store.shared)
         self.webhooks = Webhooks(store.chain.clock, hosts, TERMS)
         self._notifiers: dict[bytes, Notifier] = {}
         self._new: asyncio.Queue[Notifier] = asyncio.Queue()
         self._changing = TimedSemaphore()
-        self._is_loaded = False
+        self._outdated = asyncio.Event()
+        """Set while the database may have other subscriptions than those that run."""
+        self._outdated.set()
+        store.shared.on_outside_change(self._outdated.set)
 
     def __len__(self) -> int:
         return len(self._notifiers)
@@ -93,7 +96,7 @@ class FhirSubscriptions:
                 fix = "delete one of your subscriptions first"
                 raise problem(429, "subscription.too_many", text, "http.request", fix=fix)
             raw = STORED.encode_checked(subscription)
-            await self._chain.in_thread(
+            await self._store.shared.change(
                 partial(self._storage_of(subscription).add, subscription.id, raw)
             )
             self._start(subscription)
@@ -119,7 +122,7 @@ class FhirSubscriptions:
         """Durably deletes a subscription of `caller`, or raises `FhirProblem` (404)."""
         await self.read(caller, fhir_id)
         name = bytes.fromhex(fhir_id)
-        await self._chain.in_thread(partial(self._remove, name))
+        await self._store.shared.change(partial(self._remove, name))
         if notifier := self._notifiers.pop(name, None):
             notifier.stop()
 
@@ -131,7 +134,7 @@ class FhirSubscriptions:
                 if owner in subscription.patients:
                     self._storage.remove(subscription.id)
 
-    def _storage_of(self, subscription: FhirSubscription) -> EncryptedMap:
+    def _storage_of(self, subscription: FhirSubscription) -> SharedMap:
         return self._consents_storage if subscription.criteria == CONSENTS else self._storage
 
     def _all_stored(self) -> list[FhirSubscription]:
@@ -144,23 +147,46 @@ class FhirSubscriptions:
     # Background work.
 
     async def run(self) -> None:
-        while not self._is_loaded:
+        await self._load_patiently()
+        await self._drop_failures_of_deleted()
+        with self._chain.siblings.reporting(self._positions):
+            async with self.webhooks.opened(), asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._follow_database())
+                while True:
+                    notifier = await self._new.get()
+                    tasks.create_task(self._serve(notifier), name=notifier.name)
+
+    def _positions(self) -> dict[str, int]:
+        return {notifier.name: notifier.delivered_ms() for notifier in self._notifiers.values()}
+
+    async def _follow_database(self) -> None:
+        while True:
+            await self._outdated.wait()
+            await self._load_patiently()
+
+    async def _load_patiently(self) -> None:
+        while True:
             try:
-                await self._load()
+                return await self._load()
             except Busy:
                 await asyncio.sleep(RETRY_S_MAX)
-        await self._drop_failures_of_deleted()
-        async with self.webhooks.opened(), asyncio.TaskGroup() as tasks:
-            while True:
-                notifier = await self._new.get()
-                tasks.create_task(self._serve(notifier), name=notifier.name)
 
     async def _load(self) -> None:
+        """Runs exactly the subscriptions that the database has."""
         async with self._changing:
-            if not self._is_loaded:
-                for subscription in await self._chain.in_thread(self._all_stored):
+            if not self._outdated.is_set():
+                return
+            self._outdated.clear()
+            try:
+                found = await self._chain.in_thread(self._all_stored)
+            except BaseException:
+                self._outdated.set()
+                raise
+            for name in self._notifiers.keys() - {subscription.id for subscription in found}:
+                self._notifiers.pop(name).stop()
+            for subscription in found:
+                if subscription.id not in self._notifiers:
                     self._start(subscription)
-                self._is_loaded = True
 
     def _start(self, subscription: FhirSubscription) -> None:
         storage = self._storage_of(subscription)

@@ -12,6 +12,7 @@ import re
 import secrets
 from base64 import urlsafe_b64encode
 from collections.abc import Mapping
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -21,6 +22,7 @@ import msgspec
 from gateway.core.chain import Chain
 from gateway.core.changes import Changes
 from gateway.core.operator_file import OperatorFile
+from gateway.core.shared_state import SharedState
 from gateway.database import Database, Primary, Rows
 from gateway.signin.apps.registry import read_apps
 from ledger import queries
@@ -42,6 +44,7 @@ SCHEMA: Final = Primary(
     ),
 )
 CODE_LIFE_MS: Final = 60_000
+_KIND: Final = "app connections"
 _ID_BYTES: Final = 16
 _SECRET: Final = re.compile("[0-9a-f]{96}")
 
@@ -68,8 +71,8 @@ _CONNECTION: Final = msgspec.msgpack.Decoder(_Connection)
 
 
 class Connections:
-    """Stores the connections between patients and apps, one for each consent. Methods block, and
-    raise `DatabaseProblem`."""
+    """Stores the connections between patients and apps, one for each consent. Synchronous methods
+    block, and all raise `DatabaseProblem`. Replicas share each connection under its consent."""
 
     def __init__(
         self,
@@ -78,6 +81,7 @@ class Connections:
         chain: Chain,
         directory: Path,
         patient_id: PatientFinder,
+        shared: SharedState,
     ) -> None:
         database.declare(SCHEMA)
         self._database = database
@@ -85,21 +89,26 @@ class Connections:
         self._chain = chain
         self.patient_id = patient_id
         self._changes = changes
+        self._shared = shared
+        shared.register(_KIND, self)
         changes.on_loss.append(self._end_all)
         self.apps = OperatorFile(directory / APPS_FILE, read_apps)
 
-    def open(self, approval: Approval, redirect_uri: str, challenge: str) -> str | None:
+    async def open(self, approval: Approval, redirect_uri: str, challenge: str) -> str | None:
         """Connects the app that a patient has approved, and returns its OAuth authorization code.
         `challenge` is the app's PKCE code challenge. Any earlier connection under the same consent
         ends. Returns None if the approval is no longer valid."""
         code = Code(redirect_uri, challenge, self._chain.clock.real_ms() + CODE_LIFE_MS)
+        return await self._shared.change(partial(self._open, approval, code))
+
+    def _open(self, approval: Approval, code: Code) -> str | None:
         # Checked inside the transaction, so that an erasure cannot miss the new row.
         with self._changes.counted() as rows:
             if not self._is_valid(approval):
                 return None
             return self._renew(rows, secrets.token_bytes(_ID_BYTES), approval, code)
 
-    def redeem(self, form: Mapping[str, str]) -> tuple[bytes, Approval, str | None] | None:
+    async def redeem(self, form: Mapping[str, str]) -> tuple[bytes, Approval, str | None] | None:
         """Checks and uses up the authorization code or refresh token in an app's token request
         `form`.
 
@@ -112,16 +121,27 @@ class Connections:
             return None
         connection = bytes.fromhex(secret)[:_ID_BYTES]
         # Anyone can send this request, so a guess must not take the database's write lock.
+        await self._shared.catch_up()
+        if not await self._chain.in_thread(partial(self._exists, connection)):
+            return None
+        return await self._shared.change(partial(self._redeem, form, secret, is_code=is_code))
+
+    def _exists(self, connection: bytes) -> bool:
         with self._database.reading() as rows:
-            if self._find(rows, connection) is None:
-                return None
+            return self._find(rows, connection) is not None
+
+    def _redeem(
+        self, form: Mapping[str, str], secret: str, *, is_code: bool
+    ) -> tuple[bytes, Approval, str | None] | None:
+        connection = bytes.fromhex(secret)[:_ID_BYTES]
         with self._changes.counted() as rows:
             found = self._find(rows, connection)
             if found is None:
                 return None
             is_expected = is_code == (found.code is not None) and self._matches(found, form)
             if not (is_expected and hmac.compare_digest(found.digest, _digest(secret))):
-                rows.run("DELETE FROM app_connection WHERE tag = ?", (self._tag(connection),))
+                self.adopt(found.approval.consent, None)
+                self._shared.note_change(_KIND, found.approval.consent)
                 return None
             approval = found.approval
             if not self._is_valid(approval):
@@ -149,13 +169,20 @@ class Connections:
                     patient for patient in person_of(state, owner).ids if is_closed(state, patient)
                 ]
             with self._database.writing() as rows:
-                tags = [(self._tag(patient),) for patient in closed]
-                rows.many("DELETE FROM app_connection WHERE owner = ?", tags)
+                for patient in closed:
+                    for consent in self._consents("owner = ?", self._tag(patient)):
+                        self._shared.note_change(_KIND, consent)
+                    rows.run("DELETE FROM app_connection WHERE owner = ?", (self._tag(patient),))
 
     def _end_all(self) -> None:
-        """Ends every connection after a restore, so that a spent secret cannot be used again."""
+        """Ends every connection after a restore, so that a spent secret cannot be used again.
+        Those that replicas share are kept, because the chain has their latest secret."""
         with self._database.writing() as rows:
+            on_chain = filter(partial(self._shared.is_on_chain, _KIND), self.names())
+            kept = {consent: self.get(consent) for consent in on_chain}
             rows.run("DELETE FROM app_connection")
+            for consent, value in kept.items():
+                self.adopt(consent, value)
 
     def _matches(self, found: _Connection, form: Mapping[str, str]) -> bool:
         client_id, code = grantee_of(found.approval.consent).hex(), found.code
@@ -209,13 +236,46 @@ class Connections:
         authorization code with the conditions in `code`, or a refresh token if `code` is None."""
         secret, tag = connection.hex() + secrets.token_hex(32), self._tag(connection)
         plain = msgspec.msgpack.encode(_Connection(approval, _digest(secret), code))
-        consent, owner = self._tag(approval.consent), self._tag(owner_of(approval.consent))
-        rows.run("DELETE FROM app_connection WHERE consent = ?", (consent,))
-        row = (tag, consent, owner, self._keys.seal(plain, "app", tag))
-        rows.run(
-            "INSERT INTO app_connection (tag, consent, owner, sealed) VALUES (?, ?, ?, ?)", row
-        )
+        self._insert(rows, approval.consent, tag, plain)
+        self._shared.note_change(_KIND, approval.consent)
         return secret
+
+    def _insert(self, rows: Rows, consent: bytes, tag: bytes, plain: bytes) -> None:
+        rows.run("DELETE FROM app_connection WHERE consent = ?", (self._tag(consent),))
+        sealed = self._keys.seal(plain, "app", tag)
+        rows.run(
+            "INSERT INTO app_connection (tag, consent, owner, sealed) VALUES (?, ?, ?, ?)",
+            (tag, self._tag(consent), self._tag(owner_of(consent)), sealed),
+        )
+
+    def _rows(self, condition: str, *tags: bytes) -> list[tuple[bytes, bytes]]:
+        """Returns the tag and the plaintext of each intact row that meets `condition`."""
+        select = f"SELECT tag, sealed FROM app_connection WHERE {condition}"  # noqa: S608 - our own
+        with self._database.reading() as rows:
+            found = rows.all(select, tags)
+        decode = partial(self._database.decode, "app_connection", bytes)
+        return [(tag, plain) for tag, sealed in found if (plain := decode(sealed, "app", tag))]
+
+    def _consents(self, condition: str, *tags: bytes) -> list[bytes]:
+        found = self._rows(condition, *tags)
+        return [_CONNECTION.decode(plain).approval.consent for _, plain in found]
+
+    # The `Holder` interface.
+
+    def names(self) -> list[bytes]:
+        return self._consents("true")
+
+    def get(self, name: bytes) -> bytes | None:
+        found = self._rows("consent = ?", self._tag(name))
+        return msgspec.msgpack.encode(found[0]) if found else None
+
+    def adopt(self, name: bytes, value: bytes | None) -> None:
+        with self._database.writing() as rows:
+            if value is None:
+                rows.run("DELETE FROM app_connection WHERE consent = ?", (self._tag(name),))
+            else:
+                tag, plain = msgspec.msgpack.decode(value, type=tuple[bytes, bytes])
+                self._insert(rows, name, tag, plain)
 
     def _tag(self, value: bytes) -> bytes:
         return self._keys.tag("app", value)

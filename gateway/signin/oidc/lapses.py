@@ -34,6 +34,7 @@ class LapsedLeases:
         """Revokes lapsed leases until canceled."""
         while True:
             await asyncio.sleep(POLL_MS / 1_000)
+            await self._chain.siblings.until_first()
             await self.revoke()
 
     async def revoke(self) -> None:

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from chain.errors import Kind, MedlockError, Rejected
 from chain.ownership import owned
 from gateway.core.chain import Chain
+from gateway.core.shared_state import SharedState
 from gateway.signin.oidc.id_source import IdSource
 from gateway.signin.oidc.provider import NotAccepted, OidcSettings, Person, Provider
 from gateway.signin.staff_names import StaffNames
@@ -94,11 +95,13 @@ class StaffSessions:
         names: StaffNames,
         id_key: bytes,
         source: IdSource,
+        shared: SharedState,
     ) -> None:
         self.issuer = settings.issuer
         self._provider = Provider(settings, lambda: chain.clock.real_ms() / 1_000)
         self._chain = chain
         self._names = names
+        self._shared = shared
         self._id_key = id_key
         self._source = source
         self._ticket_key = chain.random(32)
@@ -194,7 +197,7 @@ class StaffSessions:
         await chain.in_thread(self._source.record)
         if name := session.person.name:
             # Store the name first, because it is sent to the patient on the user's first read.
-            await self._chain.in_thread(lambda: self._names.keep(principal, name))
+            await self._shared.change(lambda: self._names.keep(principal, name))
         roles = await chain.in_thread(lambda: self._principals(session.person.subject))
         others = tuple(role for role in roles if role != principal)
         before = session.lease

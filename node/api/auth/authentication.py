@@ -99,7 +99,7 @@ async def sign_in(call: Call) -> web.Response:
 
 async def _sign_in_app(api: ApiState, apps: AppConnections, form: dict[str, str]) -> web.Response:
     """Exchanges an app's authorization code or refresh token for a token (RFC 6749 §4.1.3, §6)."""
-    redeemed = await api.backend.in_thread(lambda: apps.redeem(form))
+    redeemed = await apps.redeem(form)
     person = redeemed and _known_principal(api, redeemed[1].person)
     if not (redeemed and person):
         detail = "the code or refresh token is invalid, used or expired, or its consent has ended"

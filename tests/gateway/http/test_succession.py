@@ -242,7 +242,7 @@ async def test_successor_accepts_only_a_handover_that_has_every_listed_key(
     for keys, to in (((new,), ours), ((new, wrong), ours), ((new, old), wrong.public)):
         caplog.clear()
         builder = harness.builder(service)
-        sealed = builder._attach(seal_handover(keys, builder.network.chain_id, B, to))
+        sealed = builder.attach(seal_handover(keys, builder.network.chain_id, B, to))
         builder.add(HandoverOffer(proposal, (new.public.hash, old.public.hash), sealed))
         with caplog.at_level(logging.ERROR, "medlock.gateway"):
             await harness.finish(builder)

@@ -88,7 +88,7 @@ async def test_undecryptable_seals_raise_tampered(harness: Harness) -> None:
     moved = seal_category_key(harness.general, chain_id, (harness.a.chain.recipient,)).raw
     for category, attachment in ((named.category, moved), (b"garbage.........", b"no seals")):
         builder = harness.a.chain.builder()
-        digest = builder._attach(attachment)
+        digest = builder.attach(attachment)
         builder.add(CategoryOpen(named.owner, category, digest))
         assert (await harness.finish(builder)).ok
         name = CategoryName(named.owner, category, named.author, 0)

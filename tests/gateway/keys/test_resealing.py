@@ -51,7 +51,9 @@ async def follow(harness: Harness) -> None:
     for hospital in (harness.a, harness.b):
         all_of = Consumers(harness, hospital)
         resealer = KeyResealer(hospital.chain, hospital.keyring, all_of.key_rotator)
-        introducer = ReaderIntroducer(hospital.chain, names_in(harness.path / "staff.toml"))
+        introducer = ReaderIntroducer(
+            hospital.chain, names_in(harness.path / "staff.toml"), hospital.gateway.shared
+        )
         async with all_of.following(resealer, introducer, all_of.key_granter, all_of.key_rotator):
             await all_of.settled()
         assert all_of.failures.usage().used == 0

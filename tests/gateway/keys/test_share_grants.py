@@ -319,7 +319,7 @@ async def test_custodian_names_an_author_whose_share_is_wrong(harness: Harness) 
     record = await write(harness)
     split, builder = split_of(harness, record), harness.a.chain.builder()
     assert split is not None
-    builder.add(KeySplit(*harness.name(record).parts, replace(split, sealed=builder._attach(b"?"))))
+    builder.add(KeySplit(*harness.name(record).parts, replace(split, sealed=builder.attach(b"?"))))
     assert (await harness.finish(builder)).ok
     await log(harness, harness.b, await harness.grant(), records=[record])
     async with running(harness, B):

@@ -24,6 +24,7 @@ from ledger.ids import emergency_summary, organization_owner, owner_of
 from ledger.prepare import Prepared
 from ledger.schema.care import EMERGENCY, EmergencyClose, ErasureApprove
 from ledger.schema.consent import ProxyAppoint, ProxyRevoke
+from ledger.schema.consortium import GatewayStore
 from ledger.schema.discovery import DiscoveryClose
 from ledger.schema.fields import Period, Purpose
 from ledger.schema.identity import ORGANIZATION
@@ -436,5 +437,5 @@ def test_follows_exactly_the_actions_that_change_a_decision() -> None:
     changing |= IDENTITY_ACTIONS
     # These change a decision only if the proxy has given a permission.
     changing |= {ProxyAppoint, ProxyRevoke}
-    changing -= {SourceErase, DiscoveryClose}  # Their tombstones belong to no record.
+    changing -= {SourceErase, DiscoveryClose, GatewayStore}  # Their tombstones belong to no record.
     assert changing == set(AFFECTED_PATIENTS), "update gateway.index.visibility.AFFECTED_PATIENTS"

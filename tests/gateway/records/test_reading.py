@@ -505,7 +505,7 @@ async def test_content_that_contradicts_the_chain_is_unreadable(harness: Harness
             2,
             name.category,
             name.epoch,
-            builder._attach(elsewhere.attachment),
+            builder.attach(elsewhere.attachment),
             elsewhere.key_commitment,
         )
     )

@@ -41,7 +41,7 @@ async def test_reader_is_disclosed_to_the_patient_once(harness: Harness, staff: 
     ).ok
     consent = await harness.grant()
     consumers = Consumers(harness, harness.b)
-    introducer = ReaderIntroducer(harness.b.chain, names_in(staff))
+    introducer = ReaderIntroducer(harness.b.chain, names_in(staff), harness.b.gateway.shared)
     async with consumers.following(introducer):
         await log(harness, harness.b, consent, records=[record])
         await async_until(
@@ -76,7 +76,9 @@ async def test_former_proxies_do_not_hide_an_active_one(harness: Harness, staff:
             builder.add(ProxyRevoke(harness.anna.principal, proxy.principal))
         assert (await harness.finish(builder)).ok
     consent, consumers = await harness.grant(), Consumers(harness, harness.b)
-    async with consumers.following(ReaderIntroducer(harness.b.chain, names_in(staff))):
+    async with consumers.following(
+        ReaderIntroducer(harness.b.chain, names_in(staff), harness.b.gateway.shared)
+    ):
         await log(harness, harness.b, consent, records=[record])
         await consumers.settled()
     assert name_for(harness, guardian, harness.b.clinician) == NAME
@@ -89,7 +91,9 @@ async def test_no_disclosure_without_a_name_or_by_another_organization(
     consent = await harness.grant()
     for hospital, path in ((harness.a, staff), (harness.b, staff.with_name("absent.toml"))):
         consumers = Consumers(harness, hospital)
-        async with consumers.following(ReaderIntroducer(hospital.chain, names_in(path))):
+        async with consumers.following(
+            ReaderIntroducer(hospital.chain, names_in(path), hospital.gateway.shared)
+        ):
             before = harness.height()
             await log(harness, harness.b, consent, records=[record])
             await consumers.settled()

@@ -404,7 +404,7 @@ def query(number: int) -> Any:
 def opened_category(callers: Callers, who: str, size: int) -> tuple[bytes, tuple[bytes, ...]]:
     """Returns a signed transaction and its attachment of `size` bytes."""
     builder = callers.gateways.builder(callers.network.wallet(who))
-    seals = builder._attach(random_bytes(size))
+    seals = builder.attach(random_bytes(size))
     builder.add(CategoryOpen(organization_owner(AT), random_bytes(CATEGORY_BYTES), seals))
     built = builder.sign(in_half_an_hour_ms())
     return built.raw, built.attachments

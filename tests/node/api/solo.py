@@ -207,6 +207,9 @@ class Solo:
     is_view_stuck: bool = False
     """Whether the supply view stays where the last read left it, and so falls behind."""
     is_view_unavailable: bool = False
+    replica: int = 0
+    report_listeners: dict = field(default_factory=dict)
+    """The listener of each (member, replica). The copies of a backend share it."""
     uses_threads: ClassVar[bool] = False
     """Whether blocking work runs in threads, which costs more than most of that work and makes its
     order vary between runs. The `threads` marker turns this on."""
@@ -401,6 +404,14 @@ class Solo:
 
     def freshness(self):
         return "current" if self.can_commit() else "behind"
+
+    def on_report(self, listener) -> None:
+        self.report_listeners[self.me, self.replica] = listener
+
+    def send_report(self, report) -> None:
+        for (member, number), listener in self.report_listeners.items():
+            if member == self.me and number != self.replica:
+                listener(self.replica, report)
 
     def is_behind(self) -> bool:
         return not self.is_ready
