@@ -81,7 +81,7 @@ def simulate(path: Path, test: Callable[[Simulation, Hospital], Awaitable[None]]
         machine = simulation.machines["a"]
         backend, clock = machine.process.backend, lambda: machine.clock.wall_ms() / 1_000
         workers = SimpleNamespace(run_in_turn=backend.in_thread, close=lambda: None)
-        with patch("gateway.core.fair_executor.ThreadWorkers", lambda _: workers):
+        with patch("gateway.core.fair_executor.ThreadWorkers", lambda *_, **__: workers):
             settings = GatewaySettings(None, ("urn:hospital-a",))
             gateway = open_gateway(path, staff["service"], backend, machine.clock, settings)
         app = make_app(
