@@ -5,9 +5,12 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
+from chain.types import MEMBER_ID_PATTERN
+
 REPLICAS_MAX: Final = 3
 """How many replicas a member can run besides its own node, which is replica 0."""
 ReplicaNumber = Annotated[int, Meta(ge=0, le=REPLICAS_MAX)]
+NodeName = Annotated[str, Meta(pattern=rf"^{MEMBER_ID_PATTERN}(/[1-{REPLICAS_MAX}])?\Z")]
 
 
 def node_name(member: str, replica: int) -> str:

@@ -37,6 +37,7 @@ from client.wire import (
     BEHIND,
     BEHIND_HEADER,
     DISCOVERY_PATH,
+    OWN_AUDIENCE,
     TOKEN_PATH,
     to_base64url,
 )
@@ -432,9 +433,10 @@ class Transport:
             raise _Retry(_problem(response), response.retry_after_s)
         if response.status != HTTPStatus.OK:
             raise _problem(response)
-        match response.document():
-            case {"token_endpoint": str(endpoint)}:
-                pass
+        match document := response.document():
+            case {"token_endpoint": str(shared)}:
+                # To accept the shared one, a replica would have to become its member's writer.
+                endpoint = str(document.get(OWN_AUDIENCE, shared))
             case _:
                 raise unusable("the response contains no token endpoint")
         is_pinned = isinstance(self._tls, aiohttp.Fingerprint)

@@ -14,6 +14,8 @@ SUBMISSION_BYTES_MAX: Final = 4 << 20
 CONTENT_TYPE: Final = "application/msgpack"
 ASSERTION_TYPE: Final = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
 """The client assertion type of RFC 7523 §2.2."""
+OWN_AUDIENCE: Final = "medlock_replica_audience"
+"""The member of a replica's SMART configuration with an audience that only this replica accepts."""
 TOKEN_PATH: Final = "/auth/token"  # noqa: S105 - a path
 IDEMPOTENCY_HEADER: Final = "Idempotency-Key"
 PATIENT_HEADER: Final = "Medlock-Patient"

@@ -7,7 +7,8 @@ records, no vote record and no local log of reads, so restoring it cannot undo a
 import os
 import shutil
 import time
-from collections.abc import Iterator
+import tomllib
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path, PurePath
 from typing import Final
@@ -108,12 +109,7 @@ def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
     """Reads a node's files and gateway data into a backup with the timestamp `time_ms`. The node
     may be running. Raises `OperatorError` if its keys cannot be read, or if its database is of
     another version. A database that merely fails is left out, because the keys matter more."""
-    root, files = directory.path, key_files(directory)
-    paths = [*(root / name for name in _PUBLIC_FILES), *directory.clients_path.glob("*")]
-    paths += [path for path in configured_files(directory, config) if is_inside(path, directory)]
-    # The configuration is last, so that an interrupted restore leaves no node that could start.
-    for path in filter(Path.is_file, (*paths, directory.config_path)):
-        files[os.path.relpath(path, root)] = path.read_bytes()
+    files = node_files(directory, config)
     without_gateway = Backup(time_ms, files, directory.passphrase(config), {}, {})
     if f"keys/{VAULT_KEY}" not in files:
         return without_gateway
@@ -128,6 +124,31 @@ def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
             raise
         return replace(without_gateway, database_problem=error.code)
     return replace(without_gateway, entries=entries, unfinished_jobs=jobs)
+
+
+def node_files(directory: Directory, config: NodeConfig) -> dict[str, bytes]:
+    """Reads a node's keys and configuration, keyed by path within its directory."""
+    root, files = directory.path, key_files(directory)
+    paths = [*(root / name for name in _PUBLIC_FILES), *directory.clients_path.glob("*")]
+    paths += [path for path in configured_files(directory, config) if is_inside(path, directory)]
+    # The configuration is last, so that an interrupted restore leaves no node that could start.
+    for path in filter(Path.is_file, (*paths, directory.config_path)):
+        files[os.path.relpath(path, root)] = path.read_bytes()
+    return files
+
+
+def outside_files(directory: Directory, config: NodeConfig) -> list[Path]:
+    """Returns the configured files that `node_files` leaves out, apart from the passphrase."""
+    outside = (
+        path for path in configured_files(directory, config) if not is_inside(path, directory)
+    )
+    return [path for path in outside if path != config.keys_passphrase_file]
+
+
+def replica_number(backup: Backup) -> int:
+    """Returns the number of the replica that `backup` installs, or 0 for the backup of a node."""
+    settings = tomllib.loads(backup.files.get("node.toml", b"").decode("utf-8-sig"))
+    return int(settings.get("replica", {}).get("number", 0))
 
 
 def configured_files(directory: Directory, config: NodeConfig) -> list[Path]:
@@ -190,20 +211,29 @@ def _decode(plain: bytes, path: Path) -> Backup:
 
 
 def restore_files(directory: Directory, backup: Backup) -> NodeConfig:
-    """Writes the files in `backup` to the empty node `directory`, and returns the node's
-    configuration. After an error, the directory is empty again. No vote record is restored, so the
-    node abstains until voting is safe."""
-    directory.create()
-    try:
+    """Works like `write_files` for a node that has lost its data. No vote record is restored, so
+    the node abstains until voting is safe."""
+
+    def note_loss() -> None:
         set_aside(directory.path / GATEWAY_FOLDER, RealDisk())
         if backup.database_problem is None:
             record_backup(directory, backup.time_ms, backup.files)
+        mark_restored(directory.path)
+
+    return write_files(directory, backup, note_loss)
+
+
+def write_files(directory: Directory, backup: Backup, prepare: Callable[[], None]) -> NodeConfig:
+    """Calls `prepare`, writes the files in `backup` to the empty node `directory`, and returns the
+    node's configuration. After an error, the directory is empty again."""
+    directory.create()
+    try:
+        prepare()
         for name, raw in backup.files.items():
             RealDisk().make_directory((directory.path / name).parent)
             write_atomically(directory.path / name, raw)
-        # The lost node may have accepted any sign-in assertion that is still valid.
+        # The original node may have accepted any sign-in assertion that is still valid.
         write_atomically(directory.expiry_path, b"%d" % latest_expiry_s(time.time()))
-        mark_restored(directory.path)
         config = directory.load_config({}, os.environ).config
         _restore_passphrase(directory, config, backup.passphrase)
     except BaseException:

@@ -25,6 +25,7 @@ from gateway.hl7v2.remapping import remap
 from gateway.http import app_keys
 from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
 from gateway.records.sources import Remapped
+from gateway.replicas.settings import hash_settings
 from gateway.repository.recalls.patients import recall_alerts, sales_gaps
 from gateway.signin.oidc.provider import OidcSettings
 from node.api.server.calls import Call
@@ -92,9 +93,17 @@ class GatewayPlugin:
     ) -> Callable[Concatenate[Sender, P], Awaitable[T]]:
         async def serve(sender: Sender, /, *arguments: P.args, **options: P.kwargs) -> T:
             with self._serving(sender.name):
+                await self._catch_up()
                 return await work(sender, *arguments, **options)
 
         return serve
+
+    async def _catch_up(self) -> None:
+        """Lets an HL7 v2 message see all that the member's other replicas have acknowledged."""
+        gateway = self.service
+        if gateway is not None and gateway.replicas.entrance.exist():
+            await gateway.replicas.entrance.catch_up()
+            await gateway.indexed()
 
     def _for_operator[**P, T](self, work: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
         async def serve(*arguments: P.args, **options: P.kwargs) -> T:
@@ -120,6 +129,7 @@ class GatewayPlugin:
             connections_max=max(1, mllp_connections(raise_limit())),
             development=config.development,
         )
+        gateway.fence.on_loss.append(self._mllp.release_senders)
         gateway.hl7v2_traffic = self._mllp.traffic
         gateway.chain.registry.register(self._mllp.traffic)
         gateway.chain.tables.add(self._mllp.usage)
@@ -146,7 +156,11 @@ class GatewayPlugin:
 def extension_of(gateway: Gateway) -> Extension:
     """Returns the API extension with all routes of `gateway`."""
 
+    async def ask_anew(_request: web.Request, _response: web.StreamResponse) -> None:
+        gateway.chain.forget_confirmation()  # A download must notice a later revocation.
+
     def attach(app: web.Application) -> None:
+        app.on_response_prepare.append(ask_anew)
         app[app_keys.CHAIN] = gateway.chain
         app[app_keys.RESOURCES] = gateway.resources
         app[app_keys.FAILURES] = gateway.failures
@@ -165,6 +179,8 @@ def extension_of(gateway: Gateway) -> Extension:
         app[app_keys.CONNECTIONS] = gateway.connections
         app[app_keys.STAFF_NAMES] = gateway.staff_names
         app[app_keys.STAFF_SESSIONS] = gateway.staff_sessions
+        app[app_keys.REPLICAS] = gateway.replicas
+        app[API].replicas = gateway.replicas.entrance
         app[API].apps = gateway.connections
         app[API].serial_key = gateway.supply.products.key
         app[API].recorded_goods[gateway.chain.member] = partial(
@@ -211,6 +227,7 @@ def open_plugin(
                 recall_check_s=config.gateway_recall_check_s,
                 subscription_hosts=config.gateway_subscription_hosts,
                 proxy=proxy,
+                common_hash=hash_settings(directory, config),
             ),
         )
     if gateway is not None:
@@ -227,6 +244,12 @@ def open_plugin(
             plugin.open_mllp(directory, config)
             opened.pop_all()
         return plugin
+    if config.replica_number:
+        raise InvalidSetting(
+            "this node is a replica, but runs no gateway",
+            why="its member would wait for it with every erasure",
+            fix="remove gateway.enabled from node.toml, and repeat medlock replica install",
+        )
     why = "keys/ has no service wallet" if config.gateway_enabled else "gateway.enabled is false"
     _LOG.warning(
         "running without a gateway (%s): erased data is deleted, but deletions are not attested",

@@ -1,6 +1,6 @@
 """The interface through which the HTTP API and the gateway use a node."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cached_property
@@ -243,6 +243,9 @@ class Backend(Protocol):
 
     def on_report(self, listener: Callable[[int, ReplicaReport], None]) -> None:
         """Calls `listener` with the number and report of each other replica of this member."""
+
+    def dial_replicas(self, addresses: Mapping[int, str]) -> None:
+        """Keeps the node connected to its member's replicas at these addresses, by number."""
 
     def reasons(self) -> tuple[Reason, ...]:
         """Returns the reasons that the node is not ready; empty if it is healthy."""

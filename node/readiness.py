@@ -7,7 +7,7 @@ from typing import Any, Final, Protocol
 
 from chain.block import Header
 from chain.errors import MedlockError
-from chain.peers import member_of
+from chain.peers import member_of, replica_of
 from consensus.replica import Replica
 from ledger.queries import organization
 from ledger.state import decoded
@@ -21,6 +21,7 @@ from node.health.condition import (
     BEHIND_S,
     CUT_OFF,
     DAMAGE_FIX,
+    KEYS_OUTDATED,
     SILENT,
     WRONG_CLOCK,
     Facts,
@@ -76,6 +77,10 @@ class GatewayReport(Protocol):
         """Returns False if the gateway needs its member's current organization key, and its wallet
         lacks that key."""
 
+    def replica_problem(self) -> Reason | None:
+        """Returns why the gateway cannot stand in for its member's other replicas, if it has any.
+        The answer is valid only while the node has all blocks."""
+
     def heights(self) -> dict[str, int]:
         """Returns the last block height that each block consumer has processed, by name."""
 
@@ -116,6 +121,8 @@ class Health:
         self._active = active
         self._genesis_hash = genesis_hash
         self.gateway: GatewayReport | None = None
+        self.replica_certificate: bytes | None = None
+        """The transport certificate that this node presents, if it is a replica."""
         self._damage: str | None = None
         self.is_recovering = False
         """Whether the node may have lost blocks that it had (`node.process.recovery`)."""
@@ -144,7 +151,7 @@ class Health:
         # The usual cases, without gathering all facts: this runs several times for every block, and
         # every block consumer polls it while the node catches up.
         behind_s = self._observed.behind_s(self._clock.monotonic_s(), is_behind=self.is_behind())
-        if behind_s is None and replica.me in replica.tip.validators:
+        if behind_s is None and (replica.me in replica.tip.validators or replica_of(replica.me)):
             return True
         if behind_s is not None and behind_s >= BEHIND_S:
             return False
@@ -320,7 +327,21 @@ class Health:
             has_organization_key=gateway is None or gateway.has_organization_key(),
             is_gateway_behind=is_indexing,
             stuck=observed.stuck(consumers, replica.tip.header.height, now_s),
+            replica_problem=self._replica_problem(is_cut_off=is_cut_off),
         )
+
+    def _replica_problem(self, *, is_cut_off: bool) -> Reason | None:
+        if self.is_recovering or self.gateway is None:
+            return None
+        if self.replica_certificate is not None:  # An outdated one is why peers drop the node.
+            entry = organization(self._store.state, member_of(self._replica().me))
+            if (
+                entry
+                and entry.node
+                and entry.node.transport_certificate != self.replica_certificate
+            ):
+                return KEYS_OUTDATED
+        return None if is_cut_off else self.gateway.replica_problem()
 
     def _stalled_s(self, now_s: float) -> float | None:
         """Returns for how many seconds a transaction has waited without a new block, or None if

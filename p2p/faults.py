@@ -7,7 +7,7 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.types import MemberId
+from chain.peers import NodeName
 from p2p.limits import LATENCY_MS_MAX
 from p2p.rate import Bucket
 
@@ -24,7 +24,7 @@ class LinkFault(Record, frozen=True):
     and the rate limit apply to what this node sends.
     """
 
-    member: MemberId
+    member: NodeName
     state: LinkState
     latency_ms: Annotated[int, Meta(ge=0, le=LATENCY_MS_MAX)]
     bytes_per_s: Annotated[int, Meta(ge=BYTES_PER_S_MIN, le=BYTES_PER_S_MAX)] | None

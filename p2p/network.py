@@ -104,6 +104,7 @@ class Network:
         self._software = software
         self._instance = rng.randbytes(16)
         self._peers: dict[str, _Peer] = {}
+        self._faults: dict[str, LinkFault] = {}
         self._cut: frozenset[str] = frozenset()
         self._unreachable: frozenset[str] = frozenset()
         self._scores = Scores(limits.ban_points, limits.ban_s, limits.forgiven_points_per_s)
@@ -245,17 +246,21 @@ class Network:
 
     def set_faults(self, faults: Sequence[LinkFault]) -> None:
         """Replaces all simulated faults, and reconnects immediately where that is possible."""
-        by_member = {fault.member: fault for fault in faults}
+        self._faults = {fault.member: fault for fault in faults}
         for member, peer in self._peers.items():
-            fault = by_member.get(member, LinkFault(member, "open", 0, None))
-            self.delay([member], fault.latency_ms / 1_000)
-            peer.throttle.set(is_silent=fault.state == "silent", bytes_per_s=fault.bytes_per_s)
+            self._slow_down(member)
             for link in peer.links.values():
                 link.backoff.reset()
                 link.dial_now.set()
         silent = [fault.member for fault in faults if fault.state in {"silent", "unheard"}]
         self._unreachable = frozenset(silent)
         self.cut([fault.member for fault in faults if fault.state == "cut"])
+
+    def _slow_down(self, member: str) -> None:
+        fault = self._faults.get(member, LinkFault(member, "open", 0, None))
+        self.delay([member], fault.latency_ms / 1_000)
+        throttle = self._peers[member].throttle
+        throttle.set(is_silent=fault.state == "silent", bytes_per_s=fault.bytes_per_s)
 
     def heal(self) -> None:
         """Removes all simulated faults."""
@@ -270,6 +275,8 @@ class Network:
             for channel in Channel
         }
         peer = self._peers[address.member] = _Peer(address, links)
+        if address.member in self._faults:  # Another member's replica comes and goes.
+            self._slow_down(address.member)
         return peer
 
     def _update(self, peer: _Peer, address: PeerAddress) -> bool:

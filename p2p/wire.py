@@ -13,7 +13,7 @@ from chain.block import BLOCK_BYTES_MAX
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.transaction import ATTACHMENTS_MAX, INLINE_ATTACHMENT_BYTES_MAX, TRANSACTION_BYTES_MAX
-from chain.types import BlockHash, Hash, Height, Nonce, TransactionId, Unsigned
+from chain.types import BlockHash, Hash, Height, Nonce, TransactionId, Unsigned, VersionName
 from p2p.limits import BULK_FRAME_BYTES_MAX
 
 BATCH_TRANSACTIONS_MAX: Final = 4_096
@@ -199,20 +199,26 @@ class DiskReport(Record, frozen=True):
     days_left: Annotated[int, Meta(ge=0, le=DAYS_LEFT_MAX)] | None
 
 
+_Name = Annotated[str, Meta(max_length=64)]
+
+
 class ReplicaReport(Record, frozen=True):
     """What a gateway tells the other replicas of its member. No other node gets it.
 
     `instance` is a random ID that changes on restart, and `works` says that the sender can do
     duties. `positions` has how far each duty has come. `erased` lists the erasures that the sender
-    has carried out, and that its member has yet to attest.
+    has carried out, and that its member has yet to attest. `problem` is the code of the first
+    reason that the sender is not ready, and `files` has hashes of its operator's files, by name.
     """
 
     instance: Nonce
     works: bool
-    positions: Annotated[
-        dict[Annotated[str, Meta(max_length=64)], Unsigned], Meta(max_length=REPORTED_POSITIONS_MAX)
-    ]
+    positions: Annotated[dict[_Name, Unsigned], Meta(max_length=REPORTED_POSITIONS_MAX)]
     erased: Annotated[tuple[Hash, ...], Meta(max_length=REPORTED_ERASURES_MAX)]
+    height: Height
+    software: VersionName
+    problem: _Name | None
+    files: Annotated[dict[_Name, Annotated[bytes, Meta(max_length=32)]], Meta(max_length=16)]
 
 
 BulkMessage = (

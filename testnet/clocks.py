@@ -75,8 +75,9 @@ async def _check_node(testnet: Testnet, name: str) -> None:
         raise NotADevelopmentNode(
             f"{name} is not in development mode", why="only a test network's clocks can be moved"
         )
-    connected = [peer for peer in peers if peer["connected"]]
-    if name == testnet.nodes[0].name and 1 + len(connected) < quorum(len(testnet.nodes)):
+    voters = {node.name for node in testnet.validators}
+    connected = [peer for peer in peers if peer["connected"] and peer["member"] in voters]
+    if name == testnet.nodes[0].name and 1 + len(connected) < quorum(len(voters)):
         raise NetworkNotReady(
             f"{name} cannot reach a quorum",
             why="the new time needs a block",

@@ -24,6 +24,7 @@ from testnet import clocks, injection, network, processes
 from testnet.blocking import BlockingClient, LoopThread, block
 from testnet.creation import Settings, make_testnet
 from testnet.faults import SlowLink, load_faults, log_time
+from testnet.replicas import add_replicas, check_counts
 from testnet.state import Testnet, TestnetNode, load_testnet
 from testnet.temporary import owned, temporary_directory
 from testnet.timeline import Timeline
@@ -44,6 +45,7 @@ class LocalNetwork:
 
     `path` is an empty directory in which to keep their files, instead of a temporary one.
     `settings` are node.toml settings for all nodes, such as `{"log.level": "debug"}`.
+    `replicas` gives members further nodes: `{"hospital-a": 1}` adds the node "hospital-a/1".
     Without `with`, the object controls a network that is already running in `path`.
 
     Methods block until they have taken effect, also in asynchronous code, and raise `MedlockError`.
@@ -56,8 +58,10 @@ class LocalNetwork:
         *,
         path: Path | str | None = None,
         settings: Mapping[str, object] | None = None,
+        replicas: Mapping[str, int] | None = None,
     ) -> None:
         self._settings = Settings(validators, overrides={"": settings or {}})
+        self._replicas = replicas or {}
         self._path = None if path is None else Path(path).absolute()
         self._cleanup = ExitStack()
         self._clients: LoopThread | None = None
@@ -68,8 +72,12 @@ class LocalNetwork:
                 self._path = self._cleanup.enter_context(temporary_directory())
             testnet = make_testnet(self._path, self._settings)
             self._cleanup.enter_context(owned(testnet))
+            check_counts(self._replicas, testnet)
             block(network.await_ready(testnet, self._start(self.names), lambda _: None))
             block(enroll_staff(testnet))
+            if self._replicas:
+                testnet = block(add_replicas(testnet, self._replicas))
+                block(network.await_ready(testnet, self._start(self.names), lambda _: None))
             self._await_links()
             self.wait_for_agreement()
         except BaseException:
@@ -108,7 +116,7 @@ class LocalNetwork:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The names of the nodes, which are also the IDs of their members."""
+        """The names of the nodes, which are the IDs of their members, and then of any replicas."""
         return tuple(node.name for node in self._testnet.nodes)
 
     def primary(self) -> str:
@@ -313,7 +321,8 @@ class LocalNetwork:
                 )
             seen = self._get("/v1/status", names)
             tips = {status["block_hash"] for status in seen}
-            is_waiting = any(status["attachments_missing"] or self._lags(status) for status in seen)
+            is_waiting = any(status["attachments_missing"] for status in seen)
+            is_waiting |= any(map(self._lags, names, seen, strict=True))
             if any(status["mempool"]["transactions"] for status in seen):
                 self._check_quorum(names)
             elif len(tips) == 1 and not is_waiting:
@@ -394,14 +403,14 @@ class LocalNetwork:
             while not self._is_connected(name):
                 self._check_wait(start_s, network.READY_S, f"{name} to connect to its peers")
                 time.sleep(network.POLL_S)
-            while self._lags(self._get("/v1/status", [name])[0]):
+            while self._lags(name, self._get("/v1/status", [name])[0]):
                 self._check_wait(start_s, network.READY_S, f"{name} to catch up")
                 time.sleep(network.POLL_S)
 
-    def _lags(self, status: Mapping[str, Any]) -> bool:
-        """Returns whether the node with `status` can reach a quorum, but may still reject writes.
-        An open link is not enough, because the node waits for a heartbeat on it."""
-        voters = set(self._neighbors(status["node"])) & set(status["validators"])
+    def _lags(self, name: str, status: Mapping[str, Any]) -> bool:
+        """Returns whether a node, given its `status`, can reach a quorum but may still reject
+        writes. An open link is not enough, because the node waits for a heartbeat on it."""
+        voters = set(self._neighbors(name)) & set(status["validators"])
         is_recovering = any(reason["code"] == RECOVERING.code for reason in status["reasons"])
         return len(voters) >= status["quorum"] and (is_recovering or not status["caught_up"])
 
@@ -426,7 +435,9 @@ class LocalNetwork:
 
     def _check_quorum(self, names: Sequence[str], alternative: str = "") -> None:
         """Raises `NetworkNotReady` unless one of the nodes `names` can reach a quorum."""
-        reached, needed = max(len(self._reachable(name)) for name in names), quorum(len(self.names))
+        voters = {node.name for node in self._testnet.validators}
+        reached = max(len(voters.intersection(self._reachable(name))) for name in names)
+        needed = quorum(len(voters))
         if reached < needed:
             cause = f"no quorum: a block needs {needed} connected validators, but has {reached}"
             raise NetworkNotReady(

@@ -15,7 +15,7 @@ import pytest
 if TYPE_CHECKING:
     from testnet.local import LocalNetwork
 
-_MARKER: Final = "medlock_network(validators=4, settings={})"
+_MARKER: Final = "medlock_network(validators=4, settings={}, replicas={})"
 _NETWORK: Final = pytest.StashKey["LocalNetwork"]()
 """The shared network in the session's stash, and the network that a test uses in the test's."""
 _STARTED: Final = pytest.StashKey[datetime]()
@@ -36,7 +36,7 @@ def medlock_network(request: pytest.FixtureRequest) -> Iterator[LocalNetwork]:
     from testnet.state import load_testnet  # noqa: PLC0415
 
     if marker := request.node.get_closest_marker("medlock_network"):
-        if marker.args or marker.kwargs.keys() - {"validators", "settings"}:
+        if marker.args or marker.kwargs.keys() - {"validators", "settings", "replicas"}:
             raise pytest.UsageError(f"expected the marker {_MARKER}, got {marker}")
         with LocalNetwork(**marker.kwargs) as own:
             request.node.stash[_NETWORK] = own

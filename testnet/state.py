@@ -25,7 +25,7 @@ DEFAULT_DIRECTORY: Final = Path(".medlock/testnet")
 @dataclass(frozen=True, slots=True)
 class TestnetNode:
     """A node of a test network. `pid` is the last process started, which may have exited, or
-    None while the network is down."""
+    None while the network is down. A replica has a name such as `hospital-a/1`."""
 
     __test__ = False
 
@@ -99,6 +99,11 @@ class Testnet:
         ]
 
     @property
+    def validators(self) -> tuple[TestnetNode, ...]:
+        """The members' own nodes, without their replicas."""
+        return tuple(node for node in self.nodes if node.name == node.org)
+
+    @property
     def wallets(self) -> Path:
         """The directory of the demo wallets and their passphrase."""
         return self.path / WALLETS
@@ -108,7 +113,7 @@ class Testnet:
         return self.path / "genesis.json"
 
     def directory(self, name: str) -> Directory:
-        return Directory(self.path / self.node(name).name)
+        return Directory(self.path / self.node(name).name.replace("/", "."))
 
     def node(self, name: str) -> TestnetNode:
         """Returns the node called `name`. Raises `UnknownNode` if there is none."""

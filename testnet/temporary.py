@@ -16,7 +16,7 @@ from pathlib import Path
 from node.operator.errors import DirectoryInUse
 from testnet.network import take_down
 from testnet.processes import OWNER_PIPE, kill
-from testnet.state import Testnet, is_testnet
+from testnet.state import Testnet, is_testnet, load_testnet
 
 
 @contextmanager
@@ -50,9 +50,10 @@ def owned(testnet: Testnet) -> Iterator[None]:
         finally:
             if is_testnet(testnet.path):
                 pipe.unlink()
-                for node in testnet.nodes:
-                    kill(testnet.directory(node.name))
-                take_down(testnet)
+                latest = load_testnet(testnet.path)  # It may have got replicas.
+                for node in latest.nodes:
+                    kill(latest.directory(node.name))
+                take_down(latest)
 
 
 @contextmanager

@@ -70,7 +70,7 @@ async def enroll_staff(testnet: Testnet, *, custodians: bool = True) -> None:
     """Gives each member a user of each kind, named MEMBER-KIND, and each hospital `custodians`.
     Turns on finding patients at the hospitals."""
     network = Network(testnet.chain_id, bytes.fromhex(testnet.genesis_hash))
-    hospitals = [node.name for node in testnet.nodes if node.role == "hospital"]
+    hospitals = [node.name for node in testnet.validators if node.role == "hospital"]
 
     async def enroll(member: str) -> None:
         administrator = testnet.load_wallet(member + ADMINISTRATOR)

@@ -297,7 +297,7 @@ async def _fetch_statements(
     own, network = session.endpoint.address, session.endpoint.testnet
     addresses = [own.elsewhere(base) for base in nodes]
     if not nodes and network is not None:
-        names = (node.name for node in network.nodes if node.org in required_keys)
+        names = (node.name for node in network.validators if node.org in required_keys)
         addresses = [Address(*node_api(network, name), own.timeout_s) for name in names]
     responses = await asyncio.gather(
         *(_fetch_from(session, address) for address in addresses or [own])

@@ -60,7 +60,7 @@ def demo(name: str, path: Path) -> None:
     """
     network, run = load_testnet(path), secrets.randbits(32)
     tutorial = _renamed((_ROOT / "docs" / _TUTORIALS[name]).read_text("utf-8"), run)
-    tutorial = tutorial.replace("4 of 4", f"{len(network.nodes)} of {len(network.nodes)}")
+    tutorial = tutorial.replace("4 of 4", f"{len(network.validators)} of {len(network.validators)}")
     steps: list[Step] = []
     with tempfile.TemporaryDirectory(prefix="medlock-demo-") as folder:
         for step in _play(tutorial, _shell(Path(folder), network, run)):

@@ -93,7 +93,8 @@ def restart(name: str, path: Path) -> None:
 @json_option
 def partition(*, groups: str, abrupt: bool, path: Path) -> None:
     """Cut all links between groups of nodes, given as A,B/C,D."""
-    named = [[name for name in group.split(",") if name] for group in groups.split("/")]
+    parts = re.split(r"/(?!\d)", groups)  # A slash before a digit is part of a replica's name.
+    named = [[name for name in group.split(",") if name] for group in parts]
     made = asyncio.run(injection.partition(load_testnet(path), named, abrupt=abrupt))
     print_document({"groups": made.groups}, "cut: " + " | ".join(map(", ".join, made.groups)))
 

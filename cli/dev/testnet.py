@@ -55,6 +55,7 @@ from testnet.network import (
     stop_all,
     take_down,
 )
+from testnet.replicas import add_replicas, check_counts
 from testnet.state import DEFAULT_DIRECTORY, Testnet, is_testnet, load_testnet
 from testnet.timeline import LogReader, Timeline
 from testnet.upgrade import needs_upgrade, upgrade
@@ -85,6 +86,12 @@ testnet = click.Group("testnet", [advance, demo, env, *FAULT_COMMANDS])
     metavar="ADDRESS",
     help=f"Serve clients on this address without TLS, such as {ANY_HOST} in a container.",
 )
+@click.option(
+    "--replicas",
+    multiple=True,
+    metavar="MEMBER=COUNT",
+    help="Give a member 1 to 3 replicas, named as in hospital-a/1. Repeatable.",
+)
 @click.option("--launcher", help="Prefix for each node's command, such as 'ip netns exec {node}'.")
 @click.option(
     "--no-samples", is_flag=True, help="Start with an empty ledger and no key custodians."
@@ -105,6 +112,7 @@ def up(  # noqa: PLR0913 - one parameter per option
     latency_ms: int | None,
     overrides: tuple[str, ...],
     listen: str | None,
+    replicas: tuple[str, ...],
     launcher: str | None,
     no_samples: bool,
     may_upgrade: bool,
@@ -114,6 +122,7 @@ def up(  # noqa: PLR0913 - one parameter per option
 
     Without --detach, it runs until you press Ctrl-C.
     """
+    counts = _replica_counts(replicas)
     if is_testnet(path):
         network = load_testnet(path)
         _check_same(network, validators, seed, latency_ms, launcher)
@@ -144,18 +153,22 @@ def up(  # noqa: PLR0913 - one parameter per option
             f"warning: the nodes listen on {network.listen} without TLS. Anyone who can reach them "
             "can read their traffic and send HL7 v2 messages, so use only made-up data."
         )
+    check_counts(counts, network)
     names = [node.name for node in network.nodes]
     if all(processes.process_state(network.directory(name))[0] == "running" for name in names):
         print_progress(f"The network in {path} is already running.")
+        network = _start_replicas(network, counts, {})
         _show(network, asyncio.run(node_statuses(network)))
         return
     _remove_faults(network)
     started: dict[str, subprocess.Popen[bytes]] = {}
     try:
         started = start(network, names)
-        statuses = _bring_up(network, started, samples=not no_samples)
+        _bring_up(network, started, samples=not no_samples)
+        network = _start_replicas(network, counts, started)
+        statuses = _await_same_block(network)
     except BaseException:
-        stop_all(network)
+        stop_all(load_testnet(path))
         kill_started(started)
         raise
     if detach:
@@ -285,19 +298,35 @@ def _remove_faults(network: Testnet) -> None:
 
 def _bring_up(
     network: Testnet, started: dict[str, subprocess.Popen[bytes]], *, samples: bool
-) -> list[NodeStatus]:
+) -> None:
     total = len(network.nodes)
     with Bar(f"Waiting for {total} nodes", total) as bar:
         asyncio.run(await_ready(network, started, bar.to))
-    height = _highest_block(network)
-    if samples and height == 0:
+    if samples and _highest_block(network) == 0:
         asyncio.run(load_samples(network))
-        height = _highest_block(network)
     elif samples and not network.directory(HOSPITAL).demo_path.exists():
         print_progress(
             "The sample data is missing or incomplete, and only a new network can load it. To "
             f"start over, first run: {_program_name()} testnet down --purge --dir {network.path}"
         )
+
+
+def _start_replicas(
+    network: Testnet, counts: dict[str, int], started: dict[str, subprocess.Popen[bytes]]
+) -> Testnet:
+    """Gives the running network the replicas that it lacks, and adds their processes to
+    `started`. Returns the network with them."""
+    if not counts:
+        return network
+    network = asyncio.run(add_replicas(network, counts))
+    started |= start(network, [node.name for node in network.nodes])
+    with Bar("Waiting for the replicas", len(network.nodes)) as bar:
+        asyncio.run(await_ready(network, started, bar.to))
+    return network
+
+
+def _await_same_block(network: Testnet) -> list[NodeStatus]:
+    height = _highest_block(network)
     with Bar(f"Waiting for height {height} on all nodes", height) as bar:
         return asyncio.run(await_agreement(network, height, bar.to))
 
@@ -333,7 +362,7 @@ def _run_in_foreground(
     except KeyboardInterrupt:
         print_progress("Stopping the network.")
     finally:
-        stop_all(network)
+        stop_all(load_testnet(network.path) if is_testnet(network.path) else network)
 
 
 def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
@@ -398,16 +427,16 @@ def _check_same(
     launcher: str | None,
 ) -> None:
     same = (
-        validators in {None, len(network.nodes)}
+        validators in {None, len(network.validators)}
         and seed in {None, network.seed}
         and latency_ms in {None, network.latency_ms}
         and launcher in {None, network.launcher}
     )
     if not same:
         raise TestnetExists(
-            f"{network.path} already exists with other settings: {len(network.nodes)} validators, "
-            f"seed {network.seed}, latency {network.latency_ms} ms, "
-            f"launcher {network.launcher or 'none'}"
+            f"{network.path} already exists with other settings: "
+            f"{len(network.validators)} validators, seed {network.seed}, "
+            f"latency {network.latency_ms} ms, launcher {network.launcher or 'none'}"
         )
 
 
@@ -430,6 +459,16 @@ def _overrides(given: tuple[str, ...]) -> dict[str, dict[str, object]]:
             raise click.BadParameter("[NODE:]KEY=VALUE", param_hint="--set")
         result.setdefault(node, {})[key] = _toml_value(value)
     return result
+
+
+def _replica_counts(given: tuple[str, ...]) -> dict[str, int]:
+    counts = {}
+    for text in given:
+        member, _, count = text.partition("=")
+        if not re.fullmatch(r"[0-9]{1,9}", count):
+            raise click.BadParameter("MEMBER=COUNT, such as hospital-a=1", param_hint="--replicas")
+        counts[member] = int(count)
+    return counts
 
 
 def _toml_value(text: str) -> object:

@@ -24,6 +24,7 @@ from gateway.backup import Backup
 from gateway.core.changes import mark_restored
 from gateway.database import DatabaseProblem
 from gateway.keys.vault import VAULT_KEY
+from node.operator.config import NodeConfig, check_is_no_replica
 from node.operator.directory import Directory
 from node.operator.errors import BackupIncomplete, BackupOutdated, InvalidArgument, OperatorError
 from node.operator.keys import (
@@ -40,7 +41,7 @@ _CONSENSUS: Final = f"the consensus key in {NODE_KEYS}"
 _TRANSPORT: Final = f"the transport certificate in {NODE_KEYS}"
 _ORGANIZATION: Final = f"the organization key in {SERVICE_WALLET}"
 _SIGNING: Final = "the signing key in {}"
-_passphrase_file = click.option(
+passphrase_file_option = click.option(
     "--passphrase-file",
     type=EXISTING_FILE,
     required=True,
@@ -53,7 +54,7 @@ backup = click.Group("backup", callback=forbid_core_dumps)
 @backup.command()
 @click.argument("file", type=FILE, callback=own_file)
 @node_directory
-@_passphrase_file
+@passphrase_file_option
 @json_option
 def create(file: Path, path: Path, passphrase_file: Path) -> None:
     """Write the keys, the configuration and the gateway's own data to a new, encrypted FILE.
@@ -62,27 +63,15 @@ def create(file: Path, path: Path, passphrase_file: Path) -> None:
     fetches them from the other members. If the gateway's database fails, the command saves the
     rest, and exits with code 1.
     """
-    directory, passphrase = Directory(path), _passphrase(passphrase_file)
+    directory = Directory(path)
     config = directory.load_config({}, os.environ).config
-    if file.exists():
-        raise InvalidArgument(f"{file} already exists", fix="choose a new file name")
-    check_new_passphrase(passphrase)
-    if passphrase == directory.passphrase(config):
-        raise InvalidArgument(
-            "the backup's passphrase is the node's own",
-            why="whoever takes it from the server could open the backups that have left the server",
-            fix="give backups a passphrase of their own: (umask 077; openssl rand -hex 32 > FILE)",
-        )
+    check_is_no_replica(config, "make a backup")
+    passphrase = new_backup_passphrase(file, passphrase_file, directory, config)
     made = backups.collect(directory, config, time.time_ns() // 1_000_000)
     _open_keys(made)  # A backup whose keys do not open would be useless.
     backups.write_backup(file, made, passphrase)
-    for configured in backups.configured_files(directory, config):
-        if configured != config.keys_passphrase_file and not backups.is_inside(
-            configured, directory
-        ):
-            print_progress(
-                f"Warning: {configured} is outside {path}, so the backup does not have it."
-            )
+    for outside in backups.outside_files(directory, config):
+        print_progress(f"Warning: {outside} is outside {path}, so the backup does not have it.")
     if made.database_problem is not None:
         problem = DatabaseProblem(made.database_problem)
         raise BackupIncomplete(
@@ -95,7 +84,7 @@ def create(file: Path, path: Path, passphrase_file: Path) -> None:
 
 @backup.command()
 @click.argument("file", type=EXISTING_FILE)
-@_passphrase_file
+@passphrase_file_option
 @path_option("--dir", "path", help="Also check that the backup has the keys in this directory.")
 @click.option("--api", help="Also ask the member's node at this URL whether the keys are current.")
 @timeout_option
@@ -104,7 +93,7 @@ def verify(
     file: Path, passphrase_file: Path, path: Path | None, api: str | None, timeout_s: float
 ) -> None:
     """Decrypt the backup FILE and the keys in it, without writing anything."""
-    found = backups.read_backup(file, _passphrase(passphrase_file))
+    found = read_backup(file, passphrase_file)
     keys, outdated = _open_keys(found), set[str]()
     if path is not None:
         directory = Directory(path)
@@ -130,7 +119,7 @@ def verify(
 @backup.command()
 @click.argument("file", type=EXISTING_FILE)
 @node_directory
-@_passphrase_file
+@passphrase_file_option
 @click.option(
     "--gateway-only",
     is_flag=True,
@@ -143,7 +132,11 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
     The restored node fetches the chain from the other members, and abstains until voting is safe.
     Never start the original node again.
     """
-    found = backups.read_backup(file, _passphrase(passphrase_file))
+    found = read_backup(file, passphrase_file)
+    if backups.replica_number(found):
+        raise InvalidArgument(
+            f"{file} is the file of a replica", fix="use it with medlock replica install"
+        )
     directory = Directory(path)
     if gateway_only:
         config = directory.load_config({}, os.environ).config
@@ -157,11 +150,7 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
             mark_restored(path)
     else:
         config = backups.restore_files(directory, found)
-        for configured in backups.configured_files(directory, config):
-            if not os.access(configured, os.R_OK):
-                print_progress(
-                    f"Warning: {configured} is missing or unreadable, and the node needs it."
-                )
+        warn_of_missing_files(directory, config)
     with directory.lock(""):
         try:
             if any(found.entries.values()):
@@ -195,7 +184,7 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
 @backup.command("passphrase")
 @click.argument("file", type=EXISTING_FILE)
 @output_option
-@_passphrase_file
+@passphrase_file_option
 @json_option
 def export_passphrase(file: Path, output: Path, passphrase_file: Path) -> None:
     """Write the passphrase of the keys in the backup FILE to a new file.
@@ -204,7 +193,7 @@ def export_passphrase(file: Path, output: Path, passphrase_file: Path) -> None:
     """
     if output.exists():
         raise InvalidArgument(f"{output} already exists", fix="choose a new file name")
-    found = backups.read_backup(file, _passphrase(passphrase_file))
+    found = read_backup(file, passphrase_file)
     write_atomically(output, found.passphrase + b"\n")
     advice = f"Next: give the passphrase in {output} to your secret manager, and delete the file."
     print_document({"file": str(output)}, advice)
@@ -299,6 +288,34 @@ def _print(content: Backup, advice: str) -> None:
     document["unfinished_jobs"] = content.unfinished_jobs
     shown = {"created": format_time(content.time_ms), "files": ", ".join(content.files)}
     print_document(document, f"{lines(shown | counts)}\n{advice}")
+
+
+def read_backup(file: Path, passphrase_file: Path) -> Backup:
+    return backups.read_backup(file, _passphrase(passphrase_file))
+
+
+def new_backup_passphrase(
+    file: Path, passphrase_file: Path, directory: Directory, config: NodeConfig
+) -> bytes:
+    """Returns the passphrase for the new `file`. Raises `OperatorError` if that file exists, or if
+    the passphrase would not protect the keys of `directory`."""
+    passphrase = _passphrase(passphrase_file)
+    if file.exists():
+        raise InvalidArgument(f"{file} already exists", fix="choose a new file name")
+    check_new_passphrase(passphrase)
+    if passphrase == directory.passphrase(config):
+        raise InvalidArgument(
+            "the backup's passphrase is the node's own",
+            why="whoever takes it from the server could open the backups that have left the server",
+            fix="give backups a passphrase of their own: (umask 077; openssl rand -hex 32 > FILE)",
+        )
+    return passphrase
+
+
+def warn_of_missing_files(directory: Directory, config: NodeConfig) -> None:
+    for path in backups.configured_files(directory, config):
+        if not os.access(path, os.R_OK):
+            print_progress(f"Warning: {path} is missing or unreadable, and the node needs it.")
 
 
 def _passphrase(file: Path) -> bytes:

@@ -41,7 +41,7 @@ from node.operator.errors import (
     UnreadableConfig,
     store_error,
 )
-from node.operator.keys import SERVICE_WALLET, load_node_keys, load_service_wallet, read_secret
+from node.operator.keys import SERVICE_WALLET, load_service_wallet, read_secret
 from node.operator.last_backup import backup_warnings
 from node.operator.proxy import outgoing_proxy
 from node.operator.safety import Installation, safety_warnings
@@ -130,7 +130,7 @@ def _keys(found: Examination) -> None:
     directory = found.directory
     passphrase = directory.passphrase(found.config)
     if directory.has_node():
-        found.me = load_node_keys(directory.keys_path, passphrase).member
+        found.me = directory.load_keys(found.config).member
     if found.has_gateway or not directory.has_node():
         load_service_wallet(directory.keys_path, passphrase)
     files = (directory.path / GATEWAY_FOLDER).glob("*")
@@ -256,7 +256,7 @@ def _safety(found: Examination) -> Iterator[NodeWarning]:
 
 
 def _backup(found: Examination) -> Iterator[NodeWarning]:
-    if not found.config.development:
+    if not (found.config.development or found.config.replica_number):
         yield from backup_warnings(found.directory)
 
 

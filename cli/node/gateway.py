@@ -20,7 +20,12 @@ from gateway.database.keys import SECRET_BYTES, Keys
 from gateway.gateway import LOCAL_LOG_KEY
 from gateway.keys.vault import GATEWAY_FOLDER, PURPOSE_PREFIX, save_vault_key
 from gateway.records.local_log import LOG_FILE, MARK_FILE, LocalLog
+from ledger.ids import organization_owner
+from ledger.schema.consortium import STORE_USAGE
 from ledger.schema.identity import LeaseDelegate, LeasedKind
+from ledger.state import decoded
+from node.maintenance.versions import open_chain
+from node.operator.config import NodeConfig, check_is_no_replica
 from node.operator.directory import Directory
 from node.operator.errors import InvalidArgument
 
@@ -99,7 +104,9 @@ def rotate_key(path: Path, *, ids: bool) -> None:
     """
     directory = Directory(path)
     config, folder = directory.load_config({}, os.environ).config, path / GATEWAY_FOLDER
+    check_is_no_replica(config, "replace keys")
     with directory.lock(""):
+        _check_shares_nothing(directory, config)
         old = vault_key(directory, config)
         new = os.urandom(SECRET_BYTES) + (os.urandom(SECRET_BYTES) if ids else old[SECRET_BYTES:])
         with closing(LocalLog(folder, Keys(old).derive(PURPOSE_PREFIX + LOCAL_LOG_KEY))) as log:
@@ -116,3 +123,18 @@ def rotate_key(path: Path, *, ids: bool) -> None:
         save_vault_key(directory.keys_path, new, directory.passphrase(config), os.urandom)
     advice = "next: medlock backup restore --gateway-only, then make a new backup"
     print_document({"ids": ids}, f"replaced the gateway's key\n{advice}")
+
+
+def _check_shares_nothing(directory: Directory, config: NodeConfig) -> None:
+    """Raises `InvalidArgument` if the chain has values that only the present key decrypts."""
+    if not directory.data_path.exists():
+        return
+    owner = organization_owner(directory.load_keys(config).member)
+    with closing(open_chain(directory)) as store:
+        usage = STORE_USAGE.get(decoded(store.state), owner)
+    if usage is not None:
+        raise InvalidArgument(
+            "this member has replicas",
+            why="they share data on the chain that the present key encrypts",
+            fix="destroy and remove all replicas first, and add them again afterward",
+        )

@@ -42,7 +42,7 @@ from ledger.schema.identity import OrganizationEntry
 from ledger.versions import RULE_SETS
 from node.blocks.objects import LOCAL, fingerprint
 from node.maintenance.versions import open_chain
-from node.operator.config import NodeConfig, bucket_url
+from node.operator.config import NodeConfig, bucket_url, check_is_no_replica
 from node.operator.directory import Directory
 from node.operator.errors import (
     ConsensusKeyNotLoaded,
@@ -136,6 +136,7 @@ def rotate_key(path: Path) -> None:
     """
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
+    check_is_no_replica(config, "replace keys")
     with directory.lock(base_url(config)):
         keys = directory.load_keys(config)
         passphrase = directory.passphrase(config)
@@ -165,6 +166,7 @@ def rotate_certificate(path: Path) -> None:
     """
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
+    check_is_no_replica(config, "replace keys")
     keys = replace(directory.load_keys(config), transport=Identity(SigningKey(os.urandom(32))))
     update_node_keys(directory.keys_path, keys, directory.passphrase(config), os.urandom)
     print_document(
@@ -279,6 +281,7 @@ class _Announcer:
     async def announce(self, via: Endpoint) -> dict[str, Any]:
         """Publishes this node's keys and addresses in a transaction that is sent through `via`,
         which may be another node. Returns the JSON output of `medlock node announce`."""
+        check_is_no_replica(self.config, "be announced")
         genesis, keys = self.directory.genesis(), self.directory.load_keys(self.config)
         network = Network(genesis.chain_id, genesis.hash)
         async with via.connect() as (api, transport):

@@ -21,6 +21,7 @@ from client.errors import ApiError
 from client.genesis_file import MemberList, load_draft, write_document
 from client.wire import BEHIND
 from node.maintenance.versions import open_chain
+from node.operator.config import check_is_no_replica
 from node.operator.directory import Directory, check_extends, describe_invalid, read_members
 from node.operator.errors import InvalidArgument, InvalidStatement
 from node.validators.lost_quorum import Survivor, adopted_by, check_peers, record_seal
@@ -56,7 +57,9 @@ def sign(options: ConnectionOptions, file: Path, gone: tuple[str, ...], *, yes: 
     draft = None if gone else _read_draft(file)
     endpoint, genesis = resolve(options), directory.genesis()
     seen = endpoint.call(lambda api: api.get_json("/v1/consensus"))
-    keys = directory.load_keys(directory.load_config({}, os.environ).config)
+    config = directory.load_config({}, os.environ).config
+    check_is_no_replica(config, "sign a statement")
+    keys = directory.load_keys(config)
     check_peers(seen, keys.member, draft, gone)
     wallet, now_ms = endpoint.unlocked.wallet, time.time_ns() // 1_000_000
     with _stopped(directory), _opened(directory, genesis) as survivor:

@@ -1,10 +1,13 @@
 """Responses about a node itself."""
 
-from typing import Any, TypedDict
+from typing import Annotated, Any, TypedDict
+
+from msgspec import Meta
 
 from chain.codec import Record
 from chain.genesis import Genesis
 from chain.lineage import Checkpoint
+from chain.peers import REPLICAS_MAX
 from chain.readiness import SignedReadiness
 from chain.types import (
     ChainId,
@@ -197,3 +200,34 @@ class Activity(Record, frozen=True):
     """A node's recent activity, oldest sample first."""
 
     samples: tuple[ActivitySample, ...]
+
+
+class ReplicaStatus(TypedDict):
+    """One of a member's nodes. `state` is "ready", "down" or the code of the reason that it is not
+    ready. `writes` is true for the holder of the fencing token. `differs` names the operator's
+    files in which it differs from the replica that answers."""
+
+    number: int
+    address: str | None
+    state: str
+    height: int | None
+    software: str | None
+    writes: bool
+    differs: list[str]
+
+
+class ReplicaList(TypedDict):
+    replicas: list[ReplicaStatus]
+
+
+class RemovedReplica(Record, frozen=True):
+    """A replica whose directory and database have been destroyed."""
+
+    number: Annotated[int, Meta(ge=1, le=REPLICAS_MAX)]
+
+
+class NewReplica(Record, frozen=True):
+    """A replica, and the HOST:PORT at which its member's other nodes reach it."""
+
+    number: Annotated[int, Meta(ge=1, le=REPLICAS_MAX)]
+    address: str

@@ -1,8 +1,10 @@
 """The gateway's only view of its node: it reads the chain and commits transactions to it."""
 
 import logging
+import math
 from collections.abc import Iterable, Sequence
 from contextlib import nullcontext
+from contextvars import ContextVar
 from functools import partial
 from typing import Final
 
@@ -45,6 +47,9 @@ MANY_ATTACHMENTS: Final = 256
 LARGE_PENDING_MAX: Final = 3
 """How many transactions with many attachments the gateway may have pending at once. With more, a
 primary could forget which attachments this node has, as it remembers a limited number per peer."""
+REUSE_S: Final = 1.0
+"""How long a request relies on the confirmation with which it began."""
+_CONFIRMED_S: Final = ContextVar("when the request's confirmation came", default=-math.inf)
 
 
 class NoQuorum(MedlockError):  # noqa: N818 - names the condition
@@ -114,10 +119,12 @@ class Chain:
         self.freshness = backend.freshness
         self.can_commit = backend.can_commit
         self.is_behind = backend.is_behind
-        self.confirm_current = backend.confirm_current
+        self.reasons = backend.reasons
+        self.software = backend.version
         self.peers = backend.peers
         self.siblings = Siblings(backend, self.member, clock)
         self.send_report = backend.send_report
+        self.dial_replicas = backend.dial_replicas
 
         self.heights = backend.heights
         self.fresh = backend.fresh
@@ -207,6 +214,25 @@ class Chain:
             entry = queries.principal(self.state, wallet.principal)
             wallet = wallet if entry is None else activate_pending_keys(wallet, entry)
         return TransactionBuilder(self.network, wallet, self.random, seed=seed)
+
+    async def begin_request(self) -> bool:
+        """Works like `is_current`, and lets the current task reuse the answer for a moment."""
+        self.forget_confirmation()
+        is_confirmed = await self.is_current()
+        if is_confirmed:
+            _CONFIRMED_S.set(self.clock.monotonic_s())
+        return is_confirmed
+
+    @staticmethod
+    def forget_confirmation() -> None:
+        """Makes the current task ask the validators anew from now on."""
+        _CONFIRMED_S.set(-math.inf)
+
+    async def confirm_current(self) -> bool:
+        """Returns whether this node has every block from before the current request."""
+        if self.clock.monotonic_s() - _CONFIRMED_S.get() < REUSE_S:
+            return True
+        return await self._backend.confirm_current()
 
     async def is_current(self) -> bool:
         """Returns whether a quorum confirms, in a few attempts, that this node has every block."""

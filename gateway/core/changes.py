@@ -73,6 +73,11 @@ class Changes:
             self.count()
 
 
+def has_counted(rows: Rows) -> bool:
+    """Returns whether a gateway has ever started with the database of the transaction `rows`."""
+    return cursors.height(rows, _CURSOR) > 0
+
+
 def mark_restored(directory: Path) -> None:
     """Makes the gateway of the stopped node in `directory` treat its database as out of date."""
     path = directory / FILE

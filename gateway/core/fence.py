@@ -9,6 +9,8 @@ A member's replicas share the one token. Whichever must write takes it from the 
 """
 
 import asyncio
+import math
+from collections.abc import Callable
 from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
@@ -52,12 +54,17 @@ class Fence:
         self._chain = chain
         self._index_status = index_status
         self._replacing = TimedSemaphore()
-        self._number = _NUMBERED + bytes([chain.siblings.number])
-        self._prefix = self._number + chain.random(_PREFIX_BYTES - len(self._number))
+        numbered = _NUMBERED + bytes([chain.siblings.number])
+        self._prefix = numbered + chain.random(_PREFIX_BYTES - len(numbered))
         """Starts every token of this process, which thus recognizes one that is committed late."""
         self._has_held_token = False
         self._token: bytes | None = None
         """The token for new writes, or None if it must be replaced first."""
+        self._is_taking_over = False
+        self.taken_over_s = -math.inf
+        """When this replica last took the token from another, by the monotonic clock."""
+        self.on_loss: list[Callable[[], None]] = []
+        """Called when another replica turns out to have taken the token from this one."""
 
     async def token(self) -> bytes:
         """Returns the token for a write. Call it before the write's first lookup.
@@ -65,15 +72,32 @@ class Fence:
         When it returns, each write of unknown outcome is either found by lookups or can never be
         committed. Raises `Busy`, `NoQuorum`, or `Rejected` if the member may not write.
         """
+        token = await self.take()
+        await self._index_status.wait_until_resumed(by_patient=True)
+        return token
+
+    async def take(self) -> bytes:
+        """Returns the token, without waiting for the index. Raises like `token`."""
         if self._token is None or self._token != self._on_ledger():
             self.check_not_superseded()
+            self.notice_loss()
             self._token = None
         while (token := self._token) is None:
             async with self._replacing:
                 if self._token is None:
                     await self._replace()
-        await self._index_status.wait_until_resumed(by_patient=True)
         return token
+
+    def notice_loss(self) -> None:
+        """Calls `on_loss` if another replica has taken the token since the last call."""
+        if self._token is not None and self._is_others(self._on_ledger()):
+            self._token = None
+            for listener in self.on_loss:
+                listener()
+
+    def holder(self) -> int | None:
+        """Returns the number of the replica that has taken the token last, if any has."""
+        return _holder_of(self._on_ledger())
 
     async def send(self, built: BuiltTransaction, token: bytes, timeout_s: float) -> Committed:
         """Commits a transaction that carries `token`. Raises `Rejected` with the code `FENCED` if
@@ -97,7 +121,7 @@ class Fence:
 
     def _is_others(self, token: bytes) -> bool:
         """Returns whether `token` is that of a replica with another number."""
-        return token.startswith(_NUMBERED) and not token.startswith(self._number)
+        return _holder_of(token) not in {None, self._chain.siblings.number}
 
     def check_not_superseded(self) -> None:
         """Raises `Busy` if another gateway has replaced this one's token."""
@@ -111,6 +135,7 @@ class Fence:
         # Read before the check, or a token that arrives between the two would be taken back.
         current = self._on_ledger()
         self.check_not_superseded()
+        self._is_taking_over |= self._is_others(current)  # This attempt may commit unnoticed.
         new = self._prefix + self._chain.random(TOKEN_BYTES - _PREFIX_BYTES)
         try:
             await self._chain.commit_actions(GatewayFence(current, new))
@@ -120,10 +145,16 @@ class Fence:
         else:
             self._index_status.note_missed_write()
             self._token, self._has_held_token = new, True
+            if self._is_taking_over:
+                self.taken_over_s, self._is_taking_over = self._chain.clock.monotonic_s(), False
 
     def _on_ledger(self) -> bytes:
         state = decoded(self._chain.state)
         return queries.fencing_token(state, self._chain.member)
+
+
+def _holder_of(token: bytes) -> int | None:
+    return token[len(_NUMBERED)] if token.startswith(_NUMBERED) else None
 
 
 def _may_still_commit(error: BaseException) -> bool:

@@ -1,5 +1,7 @@
 """An encrypted map whose entries the member's other replicas get too."""
 
+from contextlib import AbstractContextManager
+
 from gateway.core.shared_state import SharedState
 from gateway.database import Database
 from gateway.database.encrypted_map import EncryptedMap
@@ -26,6 +28,10 @@ class SharedMap(EncryptedMap):
         with self._database.writing():
             self._local.remove(name)
             self.shared.note_change(self._namespace, name)
+
+    def writing(self) -> AbstractContextManager[object]:
+        """Encloses a read and a change that no other thread may come between."""
+        return self._database.writing()
 
     def update(self, name: bytes, content: bytes) -> None:
         self._local.update(name, content)

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterator, Seque
 from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from functools import partial
-from itertools import batched
+from itertools import batched, islice
 from typing import Final, NamedTuple, Protocol
 
 import msgspec
@@ -87,6 +87,7 @@ class SharedState:
 
     def __init__(self, chain: Chain, database: Database, secret: bytes) -> None:
         self._chain = chain
+        self._siblings = chain.siblings
         self._database = database
         self._naming_key = hmac.digest(secret, b"names", "sha256")
         self._box = Aead(hmac.digest(secret, b"values", "sha256"))
@@ -111,8 +112,9 @@ class SharedState:
         for listener in self._listeners:
             listener()
 
-    def is_in_use(self) -> bool:
-        return self._chain.siblings.has_stored_values()
+    def is_loaded(self) -> bool:
+        """Returns whether the database has been compared with the chain since the start."""
+        return self._height is not None
 
     def is_on_chain(self, kind: str, name: bytes) -> bool:
         return self._on_chain(self._key_of(kind, name)) is not None
@@ -132,13 +134,13 @@ class SharedState:
 
     def note_change(self, kind: str, name: bytes) -> None:
         """Marks a value as due. Call it in the database transaction that changes the value."""
-        if not self.is_in_use():
+        if not self._siblings.has_stored_values():
             return
         key = self._key_of(kind, name)
         with self._database.writing():
             if self._places.get(key) is None:
                 # Without replicas, only the values that the chain still has are kept current.
-                if not self._chain.siblings.listed() and self._on_chain(key) is None:
+                if not self._siblings.listed() and self._on_chain(key) is None:
                     return
                 self._keep(key, _Place(kind, name, None))
             self._due.put(key, self._chain.random(_KEY_BYTES))
@@ -148,9 +150,9 @@ class SharedState:
     async def changing(self) -> AsyncIterator[None]:
         """Encloses changes that a request will acknowledge, and then commits them. Raises `Busy` or
         `NoQuorum`, after which a change may or may not take effect."""
-        if not self.is_in_use():
+        if not self._siblings.has_stored_values():
             yield
-            if self.is_in_use():  # The first replica was listed meanwhile.
+            if self._siblings.has_stored_values():  # The first replica was listed meanwhile.
                 await self.flush()
             return
         if not self._chain.can_commit():
@@ -171,12 +173,45 @@ class SharedState:
 
     async def flush(self) -> None:
         """Brings the database and the chain up to date with each other. Raises like `changing`."""
-        if self._has_due and self.is_in_use():
+        if self._has_due and self._siblings.has_stored_values():
             async with self._turn:
                 await self._catch_up()
                 await self._send_due()
         else:
             await self.catch_up()
+
+    async def flush_if_possible(self) -> None:
+        """Works like `flush`, for a request that must go on without a quorum. Its change is then
+        committed later."""
+        if self._siblings.has_stored_values() and self._chain.can_commit():
+            await self.flush()
+
+    async def withdraw_unneeded(self) -> None:
+        """Takes all values off the chain once the member has no replicas. The database keeps them.
+        Raises the errors of `Chain.send`."""
+        while self._siblings.has_stored_values() and not self._siblings.others():
+            async with self._turn:
+                await self._catch_up()
+                removals = await self._chain.in_thread(self._release_some)
+                try:
+                    if removals:
+                        await self._chain.commit_actions(*removals)
+                except BaseException:
+                    self._height = None  # The next comparison finds those that are left.
+                    raise
+
+    def _release_some(self) -> list[GatewayStore]:
+        """Forgets that some values are on the chain, so that their removal from there leaves the
+        database alone. Returns the actions that remove them."""
+        removals = []
+        with self._database.writing():
+            stored = STORED_VALUE.scan(self._chain.state, self._chain.owner)
+            for key, entry in islice(stored, VALUES_AT_ONCE):
+                if not is_listing(key):
+                    self._places.remove(key)
+                    self._due.remove(key)
+                    removals.append(GatewayStore(key, entry.value, None))
+        return removals
 
     async def publish_all(self) -> None:
         """Commits the values that the chain lacks, such as those from before the first replica."""
@@ -239,7 +274,8 @@ class SharedState:
         if value is None:
             return None
         plain = msgspec.msgpack.encode(_Content(place.kind, place.name, value))
-        return builder.attach(self._box.encrypt(plain, key, self._chain.random(Aead.NONCE_SIZE)))
+        sealed = self._box.encrypt(plain, key, self._chain.random(Aead.NONCE_SIZE))
+        return builder.attach(bytes(sealed))
 
     def _settle(self, sent: Sequence[_Sent]) -> None:
         if not sent:
@@ -258,7 +294,7 @@ class SharedState:
 
     async def catch_up(self) -> None:
         """Stores the values that other replicas have committed up to the tip. Raises `Busy`."""
-        has_values = self._height is not None or self.is_in_use()
+        has_values = self._height is not None or self._siblings.has_stored_values()
         if has_values and self._height != self._chain.tip().height:
             async with self._turn:
                 await self._catch_up()
@@ -314,6 +350,8 @@ class SharedState:
                 cause = "this node has yet to get a value that the replicas share"
                 raise Busy("gateway.behind", cause) from None
             except CryptoError:
+                if not self._siblings.others():
+                    continue  # This node is from an older backup, and no other has the key.
                 cause = "a value that the replicas share was encrypted with another gateway.key"
                 raise Busy("replica.keys_outdated", cause) from None
             content = msgspec.msgpack.decode(plain, type=_Content)

@@ -5,6 +5,7 @@ lower number. A wrong guess about who is running only repeats work.
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final, NamedTuple
@@ -64,6 +65,10 @@ class Siblings:
         self._sources: list[Positions] = []
         self._former_instances: dict[int, bytes] = {}
         self._duplicated_s: dict[int, float] = {}
+        self.cut_off_s = -math.inf
+        """When this replica last had no quorum, by the monotonic clock."""
+        self.deferred_until_s = -math.inf
+        """Until when another replica comes first for sign-ins while this one has no quorum."""
         backend.on_report(self._hear)
 
     # The list, which is on the chain.
@@ -73,8 +78,8 @@ class Siblings:
         return self._current_listing().numbers
 
     def has_stored_values(self) -> bool:
-        """Returns whether the member keeps values on the chain, as it may even after its last
-        replica was removed. Thread-safe."""
+        """Returns whether the member keeps values on the chain, as it may for a moment after its
+        last replica was removed. Thread-safe."""
         return self._current_listing().has_values
 
     def _current_listing(self) -> _Listing:
@@ -113,6 +118,8 @@ class Siblings:
                 self._duplicated_s[number] = now_s
             self._former_instances[number] = last.report.instance
         self._heard[number] = Heard(report, now_s)
+        if number < self.number or report.works:
+            self.deferred_until_s = now_s + SILENT_S
 
     def duplicated(self) -> list[int]:
         """Returns the numbers under which two machines have recently reported."""
@@ -123,6 +130,7 @@ class Siblings:
         """Notes whether reports could arrive now. Silence means nothing while they cannot."""
         if not can_hear:
             self._listening_since_s = None
+            self.cut_off_s = self._clock.monotonic_s()
         elif self._listening_since_s is None:
             self._listening_since_s = self._clock.monotonic_s()
 
@@ -135,9 +143,24 @@ class Siblings:
             if number in others and heard.at_s > since_s
         }
 
+    def is_another_working(self) -> bool:
+        return any(report.works for report in self.running().values())
+
+    def has_another_erased(self, erasure: bytes) -> bool:
+        """Returns whether another replica has reported `erasure` as carried out. Thread-safe."""
+        return any(erasure in heard.report.erased for heard in list(self._heard.values()))
+
     def down(self) -> list[int]:
         """Returns the other replicas that have had time to report, and are silent."""
         return sorted(self.others() - self.running().keys()) if self._has_listened() else []
+
+    def _is_informed(self) -> bool:
+        return self.running().keys() == self.others() or self._has_listened()
+
+    async def until_informed(self) -> None:
+        """Waits until each other replica has reported, or has had time to."""
+        while not self._is_informed():  # noqa: ASYNC110 - silence has no event
+            await asyncio.sleep(POLL_S)
 
     def _has_listened(self) -> bool:
         since_s = self._listening_since_s
@@ -192,10 +215,9 @@ class Siblings:
         must do no duty: it was removed, or has yet to hear what the others did without it."""
         if not self.others():
             return []
-        running = self.running()
-        is_informed = running.keys() == self.others() or self._has_listened()
-        if self.is_removed() or not is_informed:
+        if self.is_removed() or not self._is_informed():
             return None
+        running = self.running()
         return [
             report for number, report in running.items() if number < self.number and report.works
         ]

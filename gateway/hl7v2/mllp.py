@@ -109,6 +109,15 @@ class MllpServer:
         # The tables are separate, so that no flood of strangers can evict a sender.
         self._strangers: _Connections = FairTable(connections_max)
         self._senders: _Connections = FairTable(connections_max)
+        self._idle: set[asyncio.StreamWriter] = set()
+        self._release_count = 0
+
+    def release_senders(self) -> None:
+        """Closes each open connection between two messages, so that its sender connects anew. A
+        load balancer can then choose the replica that writes."""
+        self._release_count += 1
+        for writer in self._idle:
+            writer.close()
 
     def usage(self) -> Iterator[Usage]:
         """Yields the number of open connections and their limits."""
@@ -146,9 +155,12 @@ class MllpServer:
                 if not self._credentials.is_pinned(fingerprint):
                     raise ConnectionRefusedError
                 place.enter(self._senders, fingerprint.hex())
-            failure = ""
+            failure, release_count = "", self._release_count
             while await self._exchange(reader, writer, fingerprint, place):
-                pass
+                if release_count != self._release_count:
+                    writer.close()  # An abort could discard the acknowledgment.
+                    await asyncio.wait_for(writer.wait_closed(), HANDSHAKE_S_MAX)
+                    break
         except (OSError, EOFError, asyncio.LimitOverrunError) as error:  # Includes timeouts.
             _LOG.debug("closed an MLLP connection from %s: %s", party, type(error).__name__)
             if failure:
@@ -169,8 +181,13 @@ class MllpServer:
         `fingerprint` is the hash of the client's TLS certificate, and `place` tracks which
         connection limit the connection counts against."""
         await asyncio.sleep(0)  # Buffered frames would otherwise keep other tasks waiting.
+        self._idle.add(writer)
+        try:
+            before = await reader.readuntil(START)
+        finally:
+            self._idle.remove(writer)
         # Any web page can make a browser post a frame to a port on loopback.
-        if (await reader.readuntil(START)).startswith(b"POST "):
+        if before.startswith(b"POST "):
             return False
         async with asyncio.timeout(TRANSFER_S_MAX):
             head, is_whole = await _read_piece(reader)

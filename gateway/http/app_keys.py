@@ -14,6 +14,7 @@ from gateway.keys.inheritance import Inheritance
 from gateway.keys.service_keys import ServiceKeys
 from gateway.patients.repairs import PatientRepairs
 from gateway.records.sources import Remapped, Sources
+from gateway.replicas.service import Replicas
 from gateway.repository.export.jobs import Exports
 from gateway.repository.store import ResourceStore
 from gateway.repository.subscriptions.service import FhirSubscriptions
@@ -38,3 +39,4 @@ INHERITANCE: Final = web.AppKey[Inheritance]("inheritance")
 CONNECTIONS: Final = web.AppKey[Connections]("connections")
 STAFF_NAMES: Final = web.AppKey[StaffNames]("staff_names")
 STAFF_SESSIONS: Final = web.AppKey[StaffSessions | None]("staff_sessions")
+REPLICAS: Final = web.AppKey[Replicas]("replicas")

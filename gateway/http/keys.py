@@ -48,7 +48,7 @@ async def get_gateway_keys(call: Call) -> web.Response:
 )
 async def prepare_service_keys(call: Call) -> web.Response:
     """Generates new service keys for a key.rotate action (administrators only)."""
-    return await _reply_with_key(call, _require_administrator(call).prepare_service_keys())
+    return await _reply_with_key(call, _keys_to_replace(call).prepare_service_keys())
 
 
 @KEY_ROUTES.route(
@@ -59,7 +59,7 @@ async def prepare_service_keys(call: Call) -> web.Response:
 )
 async def prepare_organization_key(call: Call) -> web.Response:
     """Generates a new organization key for an organization.rekey action (administrators only)."""
-    keys = _require_administrator(call)
+    keys = _keys_to_replace(call)
     return await _reply_with_key(call, keys.prepare_organization_key(call.authenticated.principal))
 
 
@@ -70,15 +70,27 @@ async def list_staff_names(call: Call) -> web.Response:
     return call.reply(StaffNameList(tuple(StaffName(*pair) for pair in found.items())))
 
 
-def _require_administrator(call: Call) -> ServiceKeys:
-    """Returns the gateway's `ServiceKeys`, or raises 403 unless the caller is an administrator. A
-    stolen service key must not be able to fill the wallet with new keys."""
+def require_administrator(call: Call, task: str) -> None:
+    """Raises a 403 `Problem` unless the caller is an administrator, as `task` needs."""
     if call.authenticated.kind != "administrator":
         raise Problem(
             403,
             "auth.administrator",
-            "only an administrator can generate new gateway keys",
+            f"only an administrator can {task}",
             fix="sign in as an administrator of this organization",
+        )
+
+
+def _keys_to_replace(call: Call) -> ServiceKeys:
+    """Returns the gateway's `ServiceKeys`, or raises a `Problem` if the caller may not change them.
+    A stolen service key must not be able to fill the wallet with new keys."""
+    require_administrator(call, "generate new gateway keys")
+    if call.backend.replica != 0:
+        raise Problem(
+            409,
+            "replica.not_first",
+            "new keys are generated only on the member's own node, which passes them on",
+            fix="run the command with the directory of replica 0",
         )
     return call.request.app[SERVICE_KEYS]
 

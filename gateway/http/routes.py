@@ -8,7 +8,7 @@ from aiohttp import web
 
 from gateway.core.on_demand import indexing_on_demand
 from gateway.http.accesses import ACCESS_ROUTES
-from gateway.http.app_keys import RESOURCES
+from gateway.http.app_keys import CHAIN, EVENT_INDEX_STATUS, RESOURCES
 from gateway.http.apps import APP_ROUTES
 from gateway.http.epcis import context as epcis_context
 from gateway.http.epcis import errors as epcis_errors
@@ -24,6 +24,7 @@ from gateway.http.oidc import OIDC_ROUTES
 from gateway.http.patients import PATIENT_ROUTES
 from gateway.http.recalls import RECALL_ROUTES
 from gateway.http.records import RECORD_ROUTES
+from gateway.http.replicas import REPLICA_ROUTES
 from gateway.http.waiting import WAITING_ROUTES
 from node.api.server.calls import Call
 from node.api.server.routing import Route
@@ -47,7 +48,25 @@ def _await_index(route: Route) -> Route:
     return replace(route, respond=respond)
 
 
-GATEWAY_ROUTES: Final = (
+def _await_other_replicas(route: Route) -> Route:
+    """Returns a copy of `route` that first waits until the indexes have the writes of the member's
+    other replicas. The node has already fetched their blocks."""
+    if route.access is not None and route.access.public:
+        return route
+
+    async def respond(call: Call) -> web.StreamResponse:
+        app = call.request.app
+        if app[CHAIN].siblings.others():
+            if route.interface != "epcis":
+                await app[RESOURCES].index_status.wait_until_current(by_patient=True)
+            if route.interface != "fhir":
+                await app[EVENT_INDEX_STATUS].wait_until_current()
+        return await route.respond(call)
+
+    return replace(route, respond=respond)
+
+
+_DATA_ROUTES: Final = (
     *(_await_index(route) for route in FHIR_ROUTES),
     *EPCIS_ROUTES,
     *PATIENT_ROUTES,
@@ -63,5 +82,6 @@ GATEWAY_ROUTES: Final = (
     *ACCESS_ROUTES,
     *LOOKUP_ROUTES,
 )
+GATEWAY_ROUTES: Final = (*map(_await_other_replicas, _DATA_ROUTES), *REPLICA_ROUTES)
 ERROR_FORMATS: Final = {context.BASE: errors.respond, epcis_context.BASE: epcis_errors.respond}
 """The function that formats the errors below each base path."""

@@ -251,7 +251,7 @@ class OutsideNames(BlockConsumer):
 
     def remember(self, erasure: bytes) -> None:
         """Stores the names that `erasure` covers. Call it before the index forgets the records, and
-        `publish` afterward. Idempotent."""
+        `publish` afterward. Await `Siblings.until_informed` first. Idempotent."""
         with self._chain.snapshot() as state:
             entry, owner = patient_queries.erasure(state, erasure), owner_of(erasure)
             if entry is None or entry.status not in {"erasing", "erased"}:
@@ -271,8 +271,8 @@ class OutsideNames(BlockConsumer):
                     hidden.update(self._names_in_content(state, owner, erased))
                 except DamagedRow:  # It cannot be rebuilt, and the erasure must still delete it.
                     _LOG.error("a row is damaged, so a feed may bring back some erased records")
-        # With replicas, the one that wrote the records has their names, and publishes them.
-        if is_lost and not self._chain.siblings.others():
+        # A replica that is done has published the names, or has warned of their loss itself.
+        if is_lost and not self._chain.siblings.has_another_erased(erasure):
             self.on_lost()
         self._store(
             [(record[-SUFFIX_BYTES:], day, erased[record]) for record in erased], is_on_chain=True
@@ -386,6 +386,7 @@ class OutsideNames(BlockConsumer):
         names = [_ROW.unpack(row) for row in self._marks.values_in(block)]
         await self._chain.in_thread(partial(self._store, names, is_on_chain=True))
         for erasure in approved_erasures(block):
+            await self._chain.siblings.until_informed()
             await self._chain.in_thread(partial(self.remember, erasure))
 
 

@@ -14,7 +14,6 @@ from typing import Final, Protocol
 from chain.errors import InvalidMessage, Rejected
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.core.retry import run_with_retries
 from gateway.core.shared_state import SharedState
 from gateway.database import Database
 from gateway.database.encrypted_map import EncryptedMap
@@ -94,10 +93,12 @@ class Eraser(BlockConsumer):
         self._stored_unattested = EncryptedMap(database, "unattested erasures")
         self.unattested: set[bytes] = set()
         """The erasures that this replica has carried out, and that wait for the others."""
+        self.is_loaded = asyncio.Event()
+        """Set once `load_unattested` has run."""
 
-    async def load_unattested(self) -> None:
-        stored = await run_with_retries(self._chain, self._stored_unattested.items)
-        self.unattested.update(erasure for erasure, _ in stored)
+    def load_unattested(self) -> None:
+        """Blocking."""
+        self.unattested.update(erasure for erasure, _ in self._stored_unattested.items())
 
     def add_forget_hook(self, forget: Forget) -> None:
         self._forget.append(forget)
@@ -134,6 +135,7 @@ class Eraser(BlockConsumer):
 
     async def _erase(self, erasure: bytes, entry: ErasureEntry) -> None:
         await self._shared.catch_up()  # Otherwise, values that it must delete could come later.
+        await self._chain.siblings.until_informed()
         await self._chain.in_thread(partial(self._names.remember, erasure))
         for record in entry.records or (None,):
             await self._chain.in_thread(partial(self._forget_for, erasure, entry.category, record))
@@ -148,7 +150,7 @@ class Eraser(BlockConsumer):
         await self._attest(erasure)
 
     def _forget_for(self, erasure: bytes, category: bytes | None, record: bytes | None) -> None:
-        is_replay = self._shared.is_in_use() and not self._is_required(erasure)
+        is_replay = self._chain.siblings.has_stored_values() and not self._is_required(erasure)
         with self._shared.replaying_erasure() if is_replay else nullcontext():
             self.forget(owner_of(erasure), category, record)
 

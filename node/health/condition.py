@@ -33,6 +33,8 @@ Code = Literal[
     "gateway.foreign_key",
     "gateway.behind",
     "gateway.stalled",
+    "replica.keys_outdated",
+    "replica.removed",
 ]
 CODES: Final[tuple[Code, ...]] = get_args(Code)
 CUT_OFF: Final = frozenset[Code](
@@ -121,6 +123,19 @@ FOREIGN_KEY: Final = Reason(
         "administrator run medlock consortium organization rotate-key"
     ),
 )
+KEYS_OUTDATED: Final = Reason(
+    "replica.keys_outdated",
+    "this replica lacks keys that its member now uses",
+    (
+        "run medlock replica add on the member's own node, and medlock replica install here; if "
+        "this is that node, restore its newest backup"
+    ),
+)
+REPLICA_REMOVED: Final = Reason(
+    "replica.removed",
+    "this replica is not on its member's list, so erasures do not wait for it",
+    "stop it and destroy its data, or list it again with medlock replica add",
+)
 
 
 class Refused(NamedTuple):
@@ -175,6 +190,7 @@ class Facts:
     has_organization_key: bool = True
     is_gateway_behind: bool = False
     stuck: StuckConsumer | None = None
+    replica_problem: Reason | None = None
 
 
 def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
@@ -325,9 +341,12 @@ def _missing_data(facts: Facts) -> Iterator[Reason]:
 
 
 def _gateway_problems(facts: Facts) -> Iterator[Reason]:
+    if facts.replica_problem is not None and facts.replica_problem != GATEWAY_BEHIND:
+        yield facts.replica_problem  # The gateway's other problems follow from that.
+        return
     if facts.database is not None:
         yield Reason("gateway.database", *facts.database)
-    elif facts.is_gateway_behind:
+    elif facts.is_gateway_behind or facts.replica_problem == GATEWAY_BEHIND:
         yield GATEWAY_BEHIND
     if not facts.has_organization_key:
         yield FOREIGN_KEY

@@ -74,6 +74,11 @@ REASONS: Final[Mapping[Code, str]] = {
         "has a quorum. The cause names the consumer. The patient webhook and FHIR subscriptions "
         "are exempt."
     ),
+    "replica.keys_outdated": (
+        "The member has replaced a key, and this replica needs it: see "
+        "[Replace keys](docs/replicas.md#replace-keys). It serves no data meanwhile."
+    ),
+    "replica.removed": "This replica is not on its member's list. It serves no data.",
 }
 
 WARNINGS: Final[Mapping[WarningCode, str]] = {
@@ -151,6 +156,10 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     "replica.duplicate": (
         "Two machines run with the same replica number. The member attests no erasures until one "
         "of them has been stopped for a minute."
+    ),
+    "replica.differs": (
+        "Another replica has other settings, staff names, apps or client keys, so an answer can "
+        "depend on the replica that gives it."
     ),
     "keys.administrator_wallet": (
         "An administrator's wallet is in `DIR/keys`. "

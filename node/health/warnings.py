@@ -50,6 +50,7 @@ WarningCode = Literal[
     "gateway.patient_systems",
     "replica.down",
     "replica.duplicate",
+    "replica.differs",
 ]
 WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
+from chain.peers import node_name
 from client.genesis_file import MemberList
 from ledger.queries import members
 from ledger.schema.identity import OrganizationEntry
@@ -32,4 +33,22 @@ def peer_addresses(
         )
         for member in known
         if member.node is not None and member.id != me
+    ]
+
+
+def replica_addresses(
+    known: Iterable[OrganizationEntry],
+    me: str,
+    listed: Mapping[int, str],
+    addresses: Mapping[str, str],
+) -> list[PeerAddress]:
+    """Returns how to reach the replicas of the member `me`, which are `listed` by number.
+    `addresses` overrides where they are, by node name."""
+    node = next((member.node for member in known if member.id == me), None)
+    if node is None:
+        return []
+    named = {node_name(me, number): address for number, address in listed.items()}
+    return [
+        PeerAddress(name, node.transport_certificate, (addresses.get(name, address),))
+        for name, address in named.items()
     ]

@@ -15,11 +15,13 @@ from typing import Annotated, Any, Final, get_type_hints
 from urllib.parse import urlsplit
 
 from chain.errors import InvalidMessage
+from chain.peers import REPLICAS_MAX
 from chain.transport import check_address
 from ledger.ids import EMERGENCY_TYPES
 from node.operator.database_url import DatabaseUrl, database_url
 from node.operator.errors import (
     DevelopmentOnlySetting,
+    InvalidArgument,
     InvalidSetting,
     NotANodeDirectory,
     OperatorError,
@@ -398,6 +400,14 @@ class NodeConfig:
             reloads=True,
         ),
     ] = field(default_factory=dict)
+    replica_number: Annotated[
+        int,
+        Setting(
+            "replica.number",
+            _integer(0, REPLICAS_MAX),
+            "0 for a member's own node; medlock replica install sets it for the others",
+        ),
+    ] = 0
     mempool_bytes_max: Annotated[
         int,
         Setting(
@@ -705,7 +715,7 @@ def load_file(path: Path, flags: Mapping[str, object], environ: Mapping[str, str
     """Loads a node's settings from a TOML file, the environment and command-line `flags`."""
     values: dict[str, Any] = {}
     origins = dict.fromkeys(SETTINGS, "default")
-    for toml, value in _flatten(_parse(path)).items():
+    for toml, value in read_settings(path).items():
         name = _BY_TOML.get(toml)
         if name is None:
             raise _unknown(toml, list(_BY_TOML), f"in {path}")
@@ -726,6 +736,21 @@ def load_file(path: Path, flags: Mapping[str, object], environ: Mapping[str, str
     config = NodeConfig(**values)
     _check_together(config, origins)
     return Loaded(config, origins)
+
+
+def read_settings(path: Path) -> dict[str, Any]:
+    """Returns the unchecked settings in a TOML file, by dotted names such as "api.listen"."""
+    return _flatten(_parse(path))
+
+
+def check_is_no_replica(config: NodeConfig, task: str) -> None:
+    """Raises `InvalidArgument` if `config` is that of a replica, which cannot do `task`."""
+    if config.replica_number:
+        raise InvalidArgument(
+            f"this is replica {config.replica_number}, which cannot {task}",
+            why="only the member's own node has all of its keys, and it passes them on",
+            fix="run the command with the directory of the member's own node",
+        )
 
 
 def _parse(path: Path) -> dict[str, Any]:
@@ -795,10 +820,7 @@ def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
         )
     if (config.oidc_issuer is None) != (config.oidc_client_id is None):
         raise InvalidSetting("oidc.issuer and oidc.client_id must be set together")
-    if (config.storage_objects is None) != (config.storage_objects_credentials_file is None):
-        raise InvalidSetting(
-            "storage.objects and storage.objects_credentials_file must be set together"
-        )
+    _check_objects(config)
     if (config.api_tls_certificate is None) != (config.api_tls_key is None):
         raise InvalidSetting("api.tls_certificate and api.tls_key must be set together")
     is_exposed = not _is_loopback(split_address(config.api_listen)[0])
@@ -812,6 +834,19 @@ def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
             fix="use 127.0.0.1, or set metrics.token_file, api.tls_certificate and api.tls_key",
         )
     _check_hl7v2(config)
+
+
+def _check_objects(config: NodeConfig) -> None:
+    if (config.storage_objects is None) != (config.storage_objects_credentials_file is None):
+        raise InvalidSetting(
+            "storage.objects and storage.objects_credentials_file must be set together"
+        )
+    if config.replica_number and config.storage_objects is not None:
+        raise InvalidSetting(
+            "storage.objects is set, but this node is a replica",
+            why="the ledger knows one object store for each member",
+            fix='remove the setting; storage.keep = "own" keeps a replica small',
+        )
 
 
 def _check_hl7v2(config: NodeConfig) -> None:

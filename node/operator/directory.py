@@ -34,6 +34,7 @@ from node.operator.errors import (
     InvalidCheckpoint,
     InvalidGenesis,
     InvalidMemberCard,
+    InvalidSetting,
     KeysUnavailable,
     OperatorError,
 )
@@ -175,8 +176,17 @@ class Directory:
         return read_genesis(self.genesis_path)
 
     def load_keys(self, config: NodeConfig) -> NodeKeys:
-        """Decrypts the node's consensus and transport keys."""
-        return load_node_keys(self.keys_path, self.passphrase(config))
+        """Decrypts the node's consensus and transport keys. Raises `OperatorError`, also if they do
+        not suit the node's replica number."""
+        keys = load_node_keys(self.keys_path, self.passphrase(config))
+        if bool(keys.consensus) == bool(config.replica_number):
+            has = "has a" if keys.consensus else "has no"
+            raise InvalidSetting(
+                f"replica.number is {config.replica_number}, but {NODE_KEYS} {has} consensus key",
+                why="only a member's own node, which is number 0, has the key with which it votes",
+                fix="restore the setting, and create replicas only with medlock replica install",
+            )
+        return keys
 
     def load_wallet(self, config: NodeConfig) -> Wallet:
         """Decrypts the organization's service wallet."""

@@ -61,7 +61,7 @@ class _Secrets(Redacted, frozen=True):
     member: MemberId
     consensus_seeds: Annotated[
         tuple[Annotated[bytes, Meta(min_length=32, max_length=32)], ...],
-        Meta(min_length=1, max_length=CONSENSUS_KEYS_MAX),
+        Meta(max_length=CONSENSUS_KEYS_MAX),
     ]
     transport_seed: Annotated[bytes, Meta(min_length=32, max_length=32)]
 
@@ -79,7 +79,8 @@ _FILE: Final = Codec[_File](_File, name="node_keys_file", bytes_max=2 * _KEYS_BY
 
 @dataclass(frozen=True, slots=True)
 class NodeKeys:
-    """A node's consensus keys (newest last), and its TLS key and certificate for peers."""
+    """A node's consensus keys (newest last), and its TLS key and certificate for peers.
+    A replica has no consensus key."""
 
     member: str
     consensus: tuple[SigningKey, ...]
@@ -188,9 +189,16 @@ def save_node_keys(
 ) -> None:
     """Encrypts the node's keys and atomically replaces its key file. `limits` sets the time and
     memory cost of hashing the passphrase."""
+    write_atomically(keys_path / NODE_KEYS, encrypt_node_keys(keys, passphrase, random, limits))
+
+
+def encrypt_node_keys(
+    keys: NodeKeys, passphrase: bytes, random: Random, limits: KdfLimits
+) -> bytes:
+    """Returns the content of a key file with `keys`."""
     seeds = tuple(key.seed for key in keys.consensus)
     secrets = _Secrets(keys.member, seeds, keys.transport.key.seed)
-    write_atomically(keys_path / NODE_KEYS, _encrypt(secrets, passphrase, limits, random))
+    return _encrypt(secrets, passphrase, limits, random)
 
 
 def limits_for(keys_path: Path, passphrase: bytes) -> KdfLimits:

@@ -139,7 +139,7 @@ def _certificate(installation: Installation) -> Iterator[NodeWarning]:
 
 def _address(installation: Installation) -> Iterator[NodeWarning]:
     member = installation.member()
-    if member is None or member.node is None:
+    if member is None or member.node is None or installation.config.replica_number:
         return
     addresses = member.node.addresses
     everyones: list[str] = []

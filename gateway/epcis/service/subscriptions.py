@@ -105,7 +105,7 @@ class Subscriptions:
             self._queue.put_nowait(subscription.id)
         elif self._queries.has_damaged:
             self._subscriptions[subscription.id] = subscription  # It waits for `create_query`.
-        elif not self._storage.shared.is_in_use():  # Otherwise, its query may be about to arrive.
+        elif not self._chain.siblings.others():  # Otherwise, its query may be about to arrive.
             # A write reported as failed may have been committed and outlived its query.
             await self.delete(subscription)
 

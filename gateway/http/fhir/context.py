@@ -266,8 +266,7 @@ async def _with_user(store: ResourceStore, caller: Caller, values: list[str]) ->
         text = "this service has named too many different users"
         fix = "enroll a new service, and send the same name in all of a user's requests"
         raise problem(422, "http.user", text, place, code="too-costly", fix=fix)
-    if store.shared.is_in_use() and store.chain.can_commit():  # Reads go on without a quorum.
-        await store.shared.flush()
+    await store.shared.flush_if_possible()
     return replace(caller, requester=replace(caller.requester, user=user))
 
 

@@ -197,7 +197,8 @@ class StaffSessions:
         await chain.in_thread(self._source.record)
         if name := session.person.name:
             # Store the name first, because it is sent to the patient on the user's first read.
-            await self._shared.change(lambda: self._names.keep(principal, name))
+            await chain.in_thread(lambda: self._names.keep(principal, name))
+            await self._shared.flush_if_possible()
         roles = await chain.in_thread(lambda: self._principals(session.person.subject))
         others = tuple(role for role in roles if role != principal)
         before = session.lease

@@ -47,6 +47,7 @@ class Claims:
 
     `kid` names the registered key that supposedly signed it, or is None for a ledger key.
     `issued_s` is the Unix time of issue (the claim `iat`), or None if the client omitted it.
+    `audiences` are those of the accepted audiences that it names.
     """
 
     principal: bytes
@@ -54,6 +55,7 @@ class Claims:
     issued_s: float | None
     kid: str | None = None
     expires_s: float = 0.0
+    audiences: frozenset[str] = frozenset()
 
 
 def oauth_error(code: str, detail: str, fix: str, error: str = "invalid_client") -> Problem:
@@ -78,12 +80,12 @@ def read(assertion: str, audiences: Collection[str], now_s: float, started_s: fl
         raise oauth_error("assertion_too_large", "the assertion is too large", "send fewer claims")
     kid = _key_id(assertion)
     claims = _unverified(assertion)
-    _check_audience(claims.get("aud"), audiences)
+    named = _audiences(claims.get("aud"), audiences)
     principal, jti = _principal(claims), _jti(claims)
     issued_s, expires_s = _times(claims, now_s)
     if issued_s is not None and issued_s < started_s:
-        raise _maybe_used("was issued before this node started")
-    return Claims(principal, jti, issued_s, kid, expires_s)
+        raise maybe_used("was issued before this node started")
+    return Claims(principal, jti, issued_s, kid, expires_s, named)
 
 
 def signer(assertion: str, keys: Sequence[bytes]) -> bytes | None:
@@ -185,7 +187,7 @@ class LatestExpiry:
         `Busy` if the file cannot be written.
         """
         if expires_s <= self._at_start_s:
-            raise _maybe_used("has no iat and may be older than this node's start")
+            raise maybe_used("has no iat and may be older than this node's start")
         with self._lock:
             if self._path is not None and expires_s > self._stored_s:
                 try:
@@ -206,8 +208,9 @@ def latest_expiry_s(now_s: float) -> int:
     return math.ceil(now_s) + ASSERTION_LIFE_S_MAX + CLOCK_LEEWAY_S
 
 
-def _maybe_used(cause: str) -> Problem:
-    # A 503 makes clients retry automatically. This happens only just after a restart.
+def maybe_used(cause: str) -> Problem:
+    """Returns the error for an assertion that another process may have accepted."""
+    # A 503 makes clients retry automatically. This happens only just after a restart or takeover.
     return Problem(
         503,
         "auth.issued_before_start",
@@ -258,14 +261,16 @@ def _unverified(assertion: str) -> dict[str, Any]:
     return claims
 
 
-def _check_audience(audience: Any, audiences: Collection[str]) -> None:
-    named = audience if isinstance(audience, list) else [audience]
-    if not any(isinstance(audience, str) and audience in audiences for audience in named):
+def _audiences(claim: Any, accepted: Collection[str]) -> frozenset[str]:
+    named = claim if isinstance(claim, list) else [claim]
+    found = frozenset(name for name in named if isinstance(name, str) and name in accepted)
+    if not found:
         raise oauth_error(
             "audience",
             "the assertion is for another audience",
             "set aud to the token_endpoint in this node's /.well-known/smart-configuration",
         )
+    return found
 
 
 def _principal(claims: dict[str, Any]) -> bytes:

@@ -35,6 +35,8 @@ from node.api.auth.apps import APP_GRANT_TYPES, AppConnections, IssuedToken
 from node.api.auth.assertions import Claims, oauth_error
 from node.api.auth.fhir_scopes import patient_scopes
 from node.api.auth.registered_keys import RegisteredKey
+from node.api.auth.replicas import OtherReplicas
+from node.api.auth.tokens import Grant
 from node.api.server.bodies import read_form
 from node.api.server.calls import JSON, ApiState, Call
 from node.api.server.limits import SCOPES_MAX, TOKEN_LIFE_S
@@ -68,6 +70,9 @@ async def sign_in(call: Call) -> web.Response:
         api.started_s = api.clock()
         api.expiry.rewind(api.started_s)
     claims = assertions.read(assertion, api.audiences, api.clock(), api.started_s)
+    others = _replicas_to_ask(api, claims)
+    if others is not None:
+        await others.catch_up()
     # In a thread, because anyone can send these requests in bulk.
     known = await api.backend.in_thread(lambda: _known_principal(api, claims.principal))
     credential = await api.backend.in_thread(lambda: _verifying_key(assertion, claims, known))
@@ -90,15 +95,44 @@ async def sign_in(call: Call) -> web.Response:
         # Wait until `iat` if the client's clock is ahead. After a restart, `iat` tells whether an
         # assertion may have been used, so no use may precede it.
         await asyncio.sleep(claims.issued_s - api.clock())
+    if others is not None:
+        await _check_unused_elsewhere(api, others, claims)
     party = party_of(known, api.backend.me)
     api.assertions.use(claims, party, api.clock())
-    token = api.tokens.issue(party, claims.principal, credential, scopes, api.clock())
+    token = api.tokens.issue(party, claims.principal, credential, scopes, api.clock(), _key(api))
     names = sorted(scope.value for scope in scopes)
     return _reply(IssuedToken(token, "bearer", TOKEN_LIFE_S, " ".join(names)))
 
 
+def _replicas_to_ask(api: ApiState, claims: Claims) -> OtherReplicas | None:
+    """Returns the other replicas, if they accept the same assertion. Raises `Problem` if only they
+    do, as when a load balancer has switched since the client asked for the audience."""
+    if api.shared_audience in claims.audiences:
+        return api.other_replicas()
+    if not claims.audiences <= api.audiences_of(api.backend.replica):
+        raise assertions.maybe_used("is meant for another replica")
+    return None
+
+
+async def _check_unused_elsewhere(api: ApiState, others: OtherReplicas, claims: Claims) -> None:
+    if claims.issued_s is None:
+        is_unused = await others.admits_expiring(claims.expires_s)
+    else:
+        is_unused = await others.admits_issued(api.clock() - claims.issued_s)
+    if not is_unused:
+        raise assertions.maybe_used("is from a time when another replica accepted sign-ins")
+
+
+def _key(api: ApiState) -> bytes | None:
+    """Returns the key that seals tokens, or None if no other replica needs to open them."""
+    others = api.other_replicas()
+    return None if others is None else others.token_key()
+
+
 async def _sign_in_app(api: ApiState, apps: AppConnections, form: dict[str, str]) -> web.Response:
     """Exchanges an app's authorization code or refresh token for a token (RFC 6749 §4.1.3, §6)."""
+    if (others := api.other_replicas()) is not None:
+        await others.catch_up()
     redeemed = await apps.redeem(form)
     person = redeemed and _known_principal(api, redeemed[1].person)
     if not (redeemed and person):
@@ -109,7 +143,8 @@ async def _sign_in_app(api: ApiState, apps: AppConnections, form: dict[str, str]
     names = [scope for scope in approval.scopes if scope in requested] or approval.scopes
     # Charged to the person, so that one user cannot exhaust the limits of an app's other users.
     party, app = party_of(person, api.backend.me), grantee_of(approval.consent)
-    token = api.tokens.issue(party, app, connection, frozenset(patient_scopes(names)), api.clock())
+    scopes = frozenset(patient_scopes(names))
+    token = api.tokens.issue(party, app, connection, scopes, api.clock(), _key(api))
     # An app that gave up on a slow refresh would lose its connection, so a refresh opens nothing.
     is_first = form["grant_type"] == "authorization_code"
     patient = (await apps.patient_id(approval.consent, may_open=is_first)).hex()
@@ -123,18 +158,26 @@ def _reply(token: IssuedToken) -> web.Response:
     return web.Response(body=body, content_type=JSON, headers={"Pragma": "no-cache"})
 
 
+def grant_of(api: ApiState, request: web.Request) -> Grant:
+    """Returns what the request's bearer token was issued for. Raises a 401 `Problem`."""
+    scheme, _, token = request.headers.get("Authorization", "").partition(" ")
+    if scheme.lower() != "bearer" or not token:
+        raise _unauthenticated("auth.no_token", "this route requires an access token", "")
+    token, now_s = token.strip(), api.clock()
+    grant = api.tokens.find(token, now_s)
+    if grant is None and (key := _key(api)) is not None:
+        grant = api.tokens.adopt(token, key, now_s)
+    if grant is None:
+        raise _invalid_token()
+    return grant
+
+
 async def caller_of(api: ApiState, request: web.Request, access: Access) -> Caller | None:
     """Authenticates a request by its bearer token and checks it against the route's `access` rule.
     Returns the caller, or None on a public route. Raises `Problem` (401, 403) if denied."""
     if access.public:
         return None
-    scheme, _, token = request.headers.get("Authorization", "").partition(" ")
-    if scheme.lower() != "bearer" or not token:
-        raise _unauthenticated("auth.no_token", "this route requires an access token", "")
-    grant = api.tokens.find(token.strip(), api.clock())
-    if grant is None:
-        raise _invalid_token()
-    caller = await renewed(api, grant.digest)
+    caller = await renewed(api, grant_of(api, request).digest)
     if caller.kind == "app" and not access.apps:
         raise Problem(403, "auth.scope", "a patient's app can only read and search through FHIR")
     if caller.is_for_research and not access.research:
@@ -238,7 +281,7 @@ def _invalid_token() -> Problem:
     return _unauthenticated(
         "auth.token",
         "the token is unknown or has expired; it works only at the node that issued it, "
-        "until that node restarts",
+        "until that node restarts, or at that node's replicas",
         ', error="invalid_token"',
     )
 

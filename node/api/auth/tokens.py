@@ -1,16 +1,24 @@
 """Short-lived opaque access tokens.
 
-Only their digests are stored, so a memory dump or a log of what is stored grants no access.
+Only their digests are stored, so a memory dump or a log of what is stored grants no access. For a
+member with replicas, a token is its own grant, encrypted, so that every replica can open it.
 """
 
 import hmac
 import secrets
 from collections import OrderedDict
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 
+import msgspec
+from nacl.exceptions import CryptoError
+from nacl.secret import Aead
+
+from chain.errors import InvalidMessage
+from client.wire import from_base64url, to_base64url
 from limits.table import FairTable
-from node.api.auth.access import AnyScope, Party
+from node.api.auth.access import AnyScope, Party, Scope
+from node.api.auth.fhir_scopes import parse, patient_scopes
 from node.api.server.limits import TOKEN_LIFE_S, TOKENS_MAX
 
 _TOKEN_BYTES = 32
@@ -27,6 +35,17 @@ class Grant:
     principal: bytes
     credential: bytes
     scopes: frozenset[AnyScope]
+    expires_s: float
+
+
+class _Sealed(msgspec.Struct, frozen=True, array_like=True):
+    """A grant inside its token. The party is a `member` or else the principal `charged`."""
+
+    member: str | None
+    charged: bytes
+    principal: bytes
+    credential: bytes
+    scopes: list[str]
     expires_s: float
 
 
@@ -48,19 +67,31 @@ class Tokens:
         credential: bytes,
         scopes: frozenset[AnyScope],
         now_s: float,
+        key: bytes | None = None,
     ) -> str:
         """Issues a five-minute access token to `principal`, who signed in with the key or app
-        connection `credential`. It counts toward the limit of `party`, a principal or member."""
+        connection `credential`. It counts toward the limit of `party`, a principal or member.
+        With a `key`, the token is sealed."""
+        grant = Grant(b"", party, principal, credential, scopes, now_s + TOKEN_LIFE_S)
+        token = secrets.token_urlsafe(_TOKEN_BYTES) if key is None else _seal(grant, key)
+        self._keep(replace(grant, digest=_digest(token)), now_s)
+        return token
+
+    def adopt(self, token: str, key: bytes, now_s: float) -> Grant | None:
+        """Returns what a `token` that is sealed with `key` permits, and remembers that. Returns
+        None if it is not such a token, or has expired."""
+        grant = _open(token, key)
+        if grant is None or now_s >= grant.expires_s:
+            return None
+        self._keep(grant, now_s)
+        return grant
+
+    def _keep(self, grant: Grant, now_s: float) -> None:
         self._drop_expired(now_s)
-        token = secrets.token_urlsafe(_TOKEN_BYTES)
-        digest = _digest(token)
-        self._grants[digest] = Grant(
-            digest, party, principal, credential, scopes, now_s + TOKEN_LIFE_S
-        )
-        displaced = self._shares.put(party, digest, digest)
+        self._grants[grant.digest] = grant
+        displaced = self._shares.put(grant.party, grant.digest, grant.digest)
         if displaced is not None:
             del self._grants[displaced]
-        return token
 
     def find(self, token: str, now_s: float) -> Grant | None:
         """Returns what `token` permits, or None if it is unknown or has expired.
@@ -78,13 +109,33 @@ class Tokens:
         return grant if now_s < grant.expires_s else None
 
     def _drop_expired(self, now_s: float) -> None:
-        """Drops expired tokens. All have the same lifetime, so the oldest expire first."""
+        """Drops expired tokens, oldest first. An adopted one may wait behind a later one."""
         while self._grants:
             digest, grant = next(iter(self._grants.items()))
             if now_s < grant.expires_s:
                 return
             del self._grants[digest]
             self._shares.pop(grant.party, digest)
+
+
+def _seal(grant: Grant, key: bytes) -> str:
+    member, charged = (grant.party, b"") if isinstance(grant.party, str) else (None, grant.party)
+    names = [scope.value for scope in grant.scopes]
+    sealed = _Sealed(member, charged, grant.principal, grant.credential, names, grant.expires_s)
+    return to_base64url(Aead(key).encrypt(msgspec.msgpack.encode(sealed)))
+
+
+def _open(token: str, key: bytes) -> Grant | None:
+    try:
+        plain = Aead(key).decrypt(from_base64url(token, "token"))
+    except InvalidMessage, CryptoError:
+        return None
+    sealed = msgspec.msgpack.decode(plain, type=_Sealed)
+    scopes: set[AnyScope] = {scope for scope in Scope if scope.value in sealed.scopes}
+    scopes.update(filter(None, map(parse, sealed.scopes)), patient_scopes(sealed.scopes))
+    party = sealed.member or sealed.charged
+    who = (party, sealed.principal, sealed.credential)
+    return Grant(_digest(token), *who, frozenset(scopes), sealed.expires_s)
 
 
 def _digest(token: str) -> bytes:

@@ -10,6 +10,7 @@ from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 
 from chain.codec import Record
 from chain.document import from_document
+from chain.peers import REPLICAS_MAX, replica_of
 from chain.types import MemberId
 from chain.validators import VALIDATORS_MAX
 from client import endpoints
@@ -23,7 +24,7 @@ from client.models.node import (
     PeerList,
     ReadinessStatements,
 )
-from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH
+from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, OWN_AUDIENCE, TOKEN_PATH
 from consensus.evidence import VerifiedEvidence
 from node.api.auth.access import ANY_TOKEN, PUBLIC, Scope, scoped
 from node.api.auth.apps import APP_GRANT_TYPES, AUTHORIZE_PATH, CONTEXT_SCOPES, IssuedToken
@@ -92,7 +93,7 @@ class NodeFaults(Record, frozen=True):
     """The faults of a development node. Links that are not listed have none. If `lose_response` is
     true, the next successful write gets no response, and if it is null, that stays as it is."""
 
-    links: Annotated[tuple[LinkFault, ...], Meta(max_length=VALIDATORS_MAX)]
+    links: Annotated[tuple[LinkFault, ...], Meta(max_length=VALIDATORS_MAX * (1 + REPLICAS_MAX))]
     lose_response: bool | None
 
 
@@ -222,6 +223,8 @@ async def get_smart_configuration(call: Call) -> web.Response:
         "scopes_supported": sorted(scope.value for scope in (*Scope, *FHIR_SCOPES)),
         "capabilities": ["client-confidential-asymmetric", "permission-v1", "permission-v2"],
     }
+    if call.api.other_replicas() is not None:
+        configuration[OWN_AUDIENCE] = call.api.own_audience(call.request)
     if call.api.apps is not None:
         configuration["authorization_endpoint"] = call.api.base_url(call.request) + AUTHORIZE_PATH
         for name, values in _FOR_APPS.items():
@@ -334,7 +337,8 @@ def _network(call: Call) -> Network:
 def _check_peers(call: Call, members: tuple[str, ...], field: str) -> None:
     peers = {peer["member"] for peer in call.backend.peers()}
     for index, member in enumerate(members):
-        if member not in peers:
+        # Another member's replica is a peer only while it is connected.
+        if member not in peers and replica_of(member) == 0:
             raise Problem(422, "links.no_peer", "no peer has this name", field=f"{field}[{index}]")
 
 

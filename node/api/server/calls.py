@@ -16,6 +16,7 @@ from aiohttp import web
 from chain.block import Header
 from chain.codec import Record
 from chain.document import to_document
+from chain.peers import REPLICAS_MAX
 from chain.types import DAY_MS
 from client.cosigning import Cosigning
 from client.models.paging import EventGaps
@@ -28,6 +29,7 @@ from node.api.auth.access import Caller, Party, Scope
 from node.api.auth.apps import AppConnections
 from node.api.auth.assertions import LatestExpiry, ReplayGuard
 from node.api.auth.registered_keys import RegisteredKeys
+from node.api.auth.replicas import OtherReplicas
 from node.api.auth.tokens import Tokens
 from node.api.server.addresses import Network
 from node.api.server.body_memory import BodyMemory
@@ -198,10 +200,15 @@ class ApiState:
     """The staff keys that the operator has registered in addition to those on the ledger."""
     apps: AppConnections | None = None
     """Manages the apps that patients connect to their records. None if the node has no gateway."""
+    replicas: OtherReplicas | None = None
 
     def __post_init__(self) -> None:
         self.started_s = self.clock()
         self.product_groups = ProductGroups(self.backend.store)
+
+    def other_replicas(self) -> OtherReplicas | None:
+        """Returns the interface to the member's other replicas, or None if it has none."""
+        return self.replicas if self.replicas is not None and self.replicas.exist() else None
 
     def usage(self) -> Iterator[Usage]:
         """Yields the size and limit of the API's pools of requests, streams, memory and tokens."""
@@ -241,22 +248,33 @@ class ApiState:
 
     def token_endpoint(self, request: web.Request) -> str:
         """Returns the URL at which this caller signs in, which is also the assertion's audience."""
-        return self.base_url(request) + self._token_path
+        return self.shared_audience or self.own_audience(request)
+
+    def own_audience(self, request: web.Request) -> str:
+        """Returns an audience that no other node accepts, even at the same address."""
+        return self.base_url(request) + self._token_path(self.backend.replica)
+
+    @property
+    def shared_audience(self) -> str | None:
+        """The token endpoint at the public URL, which all of the member's replicas accept."""
+        return None if self.public_url is None else self.public_url + TOKEN_PATH
+
+    def audiences_of(self, replica: int) -> set[str]:
+        """Returns the audiences that only `replica` accepts, at each of this node's hosts."""
+        return {base + self._token_path(replica) for base in self.base_urls}
 
     @property
     def audiences(self) -> set[str]:
-        """The valid audiences of a sign-in JWT: the token endpoint's URL at each of the node's
-        hosts."""
-        return {base + self._token_path for base in self.base_urls}
+        """The audiences of the sign-in JWTs that are meant for this node or its replicas."""
+        numbers = range(REPLICAS_MAX + 1) if self.other_replicas() else [self.backend.replica]
+        found = set[str]().union(*map(self.audiences_of, numbers))
+        return found if self.shared_audience is None else found | {self.shared_audience}
 
-    @property
-    def _token_path(self) -> str:
-        """The token endpoint's URL path. If the node has no public URL, the path includes part of
-        the genesis hash and the member's ID, so that a sign-in JWT cannot be replayed at another
-        node with the same local address."""
-        if self.public_url is not None:
-            return TOKEN_PATH
-        return f"{TOKEN_PATH}/{self.backend.genesis.hash[:CHAIN_BYTES].hex()}/{self.backend.me}"
+    def _token_path(self, replica: int) -> str:
+        """Returns a path with part of the genesis hash and the node's name, so that a sign-in JWT
+        cannot be replayed at another node with the same address."""
+        name = f"{self.backend.me}.{replica}" if replica else self.backend.me
+        return f"{TOKEN_PATH}/{self.backend.genesis.hash[:CHAIN_BYTES].hex()}/{name}"
 
     def next_block_ms(self, tip: Header) -> int:
         """Returns the earliest possible timestamp of the next block, which is always after that of

@@ -58,8 +58,8 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
         api = request.app[API]
         _check_url_length(request)
         freshness = api.backend.freshness() if is_judged else "current"
-        if is_for_data and freshness != "current":
-            _refuse_or_mark(request, freshness)
+        if is_for_data:
+            freshness = await _before_data(api, request, freshness)
         caller = await authentication.caller_of(api, request, access)
         client, requests_max = _admit(request, caller)
         with (
@@ -111,10 +111,18 @@ def _lose(route: Route, request: web.Request, response: web.StreamResponse) -> N
         abort(request.transport)
 
 
-def _refuse_or_mark(request: web.Request, freshness: Freshness) -> None:
+async def _before_data(api: ApiState, request: web.Request, freshness: Freshness) -> Freshness:
+    """Refuses a request for data, or marks its answer, if the node may lack blocks. Returns the
+    node's freshness once it has caught up with its member's other replicas."""
     if freshness == "recovering":
         raise Recovering
-    request[_IS_BEHIND] = True
+    if (others := api.other_replicas()) is not None:
+        # Only the token is checked yet, because a missing block may end its holder's access.
+        authentication.grant_of(api, request)
+        freshness = "current" if await others.catch_up() else "behind"
+    if freshness != "current":
+        request[_IS_BEHIND] = True
+    return freshness
 
 
 def _takes_any_answer(request: web.Request) -> bool:

@@ -13,7 +13,7 @@ from node.health.condition import CUT_OFF, WRONG_CLOCK, Freshness
 
 OPERATORS_PATHS: Final = (
     *("/metrics", "/v1/activity", "/v1/consensus", "/v1/dev/", "/v1/evidence", "/v1/peers"),
-    *("/v1/readiness", "/v1/status"),
+    *("/v1/readiness", "/v1/replicas", "/v1/status"),
     *("/v1/blocks", "/v1/chain", "/v1/genesis", "/v1/history/", "/v1/members", "/v1/time"),
 )
 """The routes that describe the node and its copy of the chain. Operators need them to restore a

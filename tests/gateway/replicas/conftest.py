@@ -29,7 +29,7 @@ class Member:
         return self.path / f"replica-{number}" if number else self.path
 
     async def add(self, number: int = 1) -> Hospital:
-        await self.running[0].gateway.replicas.add(number, f"127.0.0.1:{7200 + number}")
+        await self.running[0].gateway.replicas.listing.add(number, f"127.0.0.1:{7200 + number}")
         return await self.start(number)
 
     async def start(self, number: int, folder: Path | None = None) -> Hospital:
@@ -82,6 +82,6 @@ class Member:
 
 @pytest.fixture
 async def member(hospitals: Hospitals, tmp_path: Path, monkeypatch) -> AsyncIterator[Member]:
-    monkeypatch.setattr("gateway.replicas.REPORT_S", 0.01)
+    monkeypatch.setattr("gateway.replicas.service.REPORT_S", 0.01)
     async with served(hospitals, tmp_path, epcis=EPCIS) as harness, AsyncExitStack() as opened:
         yield Member(harness, tmp_path, opened, {0: harness.a})

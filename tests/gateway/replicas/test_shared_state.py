@@ -148,7 +148,7 @@ async def test_it_outlives_the_replica_that_stored_it(member: Member, write, rep
     check = await write(member)
     if replica == "is added later":
         assert values_on_chain(member) == 0
-        await member.running[0].gateway.replicas.add(1, "127.0.0.1:7201")
+        await member.running[0].gateway.replicas.listing.add(1, "127.0.0.1:7201")
     await member.stop(0, destroy=True)
     if replica == "is added later":
         await member.start(1)
@@ -207,7 +207,7 @@ async def test_an_erasure_reaches_the_inbox_on_the_chain(member: Member, replica
     (anna,) = await member.ward(0).people("Patient")
     if replica == "was removed":
         await member.stop(1, destroy=True)
-        await member.running[0].gateway.replicas.remove(1)
+        await member.running[0].gateway.replicas.listing.remove(1)
     await erase(member.harness, anna)
     await member.settle()
     await member.add(2)

@@ -81,7 +81,7 @@ async def test_an_erasure_is_attested_only_when_every_replica_has_done_it(
         await member.start(1)
         assert await listed(member.ward(1)) == []
     else:
-        await member.running[0].gateway.replicas.remove(1)
+        await member.running[0].gateway.replicas.listing.remove(1)
     await async_until(is_attested)
 
 

@@ -408,6 +408,9 @@ class Solo:
     def on_report(self, listener) -> None:
         self.report_listeners[self.me, self.replica] = listener
 
+    def dial_replicas(self, addresses) -> None:
+        """The replicas of this chain are always connected."""
+
     def send_report(self, report) -> None:
         for (member, number), listener in self.report_listeners.items():
             if member == self.me and number != self.replica:

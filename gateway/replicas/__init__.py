@@ -1,0 +1,1 @@
+"""What a gateway does because its member has replicas (docs/replicas.md)."""
