@@ -93,6 +93,7 @@ from node.operator.errors import RequestRejected
 @click.option("--truckload", is_flag=True, help="Benchmark only the capture of a large EPCIS file.")
 @click.option("--hl7v2", is_flag=True, help="Benchmark only HL7 v2 messages about a long chart.")
 @click.option("--notifications", is_flag=True, help="Benchmark only FHIR Subscriptions.")
+@click.option("--replicas", is_flag=True, help="Benchmark only two replicas behind HAProxy.")
 @click.option("--browser", is_flag=True, help="Benchmark only opening a record in Chromium.")
 @click.option(
     "--bundle",

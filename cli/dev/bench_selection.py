@@ -18,6 +18,7 @@ from testnet.bench.packs import measure_packs
 from testnet.bench.recall import measure_recall
 from testnet.bench.recall_records import measure_recall_records
 from testnet.bench.record_view import record_view_figures
+from testnet.bench.replicas import replica_figures
 from testnet.bench.resources import measure_resources
 from testnet.bench.state_tree import measure_state_tree
 
@@ -67,8 +68,9 @@ def _figures(option: str, size: int, scale: float, progress: Progress) -> list[F
             figures = asyncio.run(main.message_history(scale, progress))
         case "notifications":
             figures = asyncio.run(main.notification_figures(scale, progress))
-        case "browser":
-            figures = asyncio.run(record_view_figures(scale, progress))
+        case "browser" | "replicas":
+            measure = record_view_figures if option == "browser" else replica_figures
+            figures = asyncio.run(measure(scale, progress))
         case _:
             raise AssertionError(f"no benchmark has the option {option}")
     return figures

@@ -30,7 +30,7 @@ async def list_replicas(call: Call) -> ReplicaList:
     _OPERATE,
     responds_with(ReplicaList),
     body=(Media(JSON, NewReplica),),
-    problems=(400, 409, 413, 415, 422, 503),
+    problems=(400, 409, 413, 415, 503),
 )
 async def add_replica(call: Call) -> web.Response:
     """Lists a replica or changes its address (administrators only).
@@ -49,7 +49,7 @@ async def add_replica(call: Call) -> web.Response:
     _OPERATE,
     responds_with(ReplicaList),
     body=(Media(JSON, RemovedReplica),),
-    problems=(400, 409, 413, 415, 422, 503),
+    problems=(400, 409, 413, 415, 503),
 )
 async def remove_replica(call: Call) -> web.Response:
     """Takes a destroyed replica off the list (administrators only).

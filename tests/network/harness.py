@@ -17,6 +17,7 @@ from unittest.mock import patch
 
 import aiohttp
 
+from chain.peers import member_of
 from client.api import Client, connect
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.genesis_file import load_genesis
@@ -181,7 +182,7 @@ class Testnet:
         self, node: str, wallet: str | None = None, deadline_s: float = TIMEOUT_S
     ) -> AsyncIterator[Client]:
         """Connects to a node with `wallet`, by default as the node's own service."""
-        identity = self.wallet(wallet or node)
+        identity = self.wallet(wallet or member_of(node))
         retry_policy = RetryPolicy(deadline_s=deadline_s, attempt_s=deadline_s)
         async with connect(
             self.base(node), (identity.principal, identity.signing_key), retry_policy

@@ -483,3 +483,18 @@ def test_senders_must_be_distinct_and_their_certificates_readable(
     for path in ("lab/api.key", "missing.pem"):
         with pytest.raises(OperatorError, match="cannot read"):
             Credentials([Sender("a", path)], tmp_path, keys["node"])
+
+
+async def test_released_senders_are_disconnected_between_messages(port: Port) -> None:
+    port.start()
+    idle, busy = await port.connect(), await port.connect()
+    assert await idle.send(message()) == ["MSA|AA|1"]
+    port.may_commit.clear()
+    waiting = asyncio.create_task(busy.send(message("LAB", "2")))
+    await async_until(lambda: len(port.accepted) == 2)
+    port.server.release_senders()
+    assert await idle.reply() == []
+    port.may_commit.set()
+    assert (await waiting, await busy.reply()) == (["MSA|AA|2"], [])
+    again = await port.connect()
+    assert [await again.send(message()) for _ in range(2)] == [["MSA|AA|1"]] * 2

@@ -27,6 +27,8 @@ from ledger.schema.consent import AccessEntry, ConsentRevoke
 from ledger.schema.custodians import Coverage, CustodiansName
 from node.api.auth.registered_keys import RegisteredKeys
 from node.api.server.app import make_app
+from node.api.server.calls import ApiState
+from node.api.server.dispatch import API
 from node.api.server.listener import Runner
 from storage.errors import AttachmentMissing
 from tests.gateway.harness import (
@@ -101,6 +103,7 @@ class Hospital:
     tokens: dict[tuple[bytes, str | None], str] = field(default_factory=dict)
     following: asyncio.Task[None] | None = None
     export_purpose: str | None = None
+    api: ApiState | None = None
 
     async def stop(self) -> None:
         """Stops the gateway and closes its files."""
@@ -320,7 +323,7 @@ async def hospital(
         registered=RegisteredKeys(path / member / "clients"),
     )
     async with open_port(app) as runner:
-        site = Hospital(member, backend, gateway, runner, session, staff)
+        site = Hospital(member, backend, gateway, runner, session, staff, api=app[API])
         site.following = asyncio.create_task(gateway.run())
         try:
             yield site

@@ -33,15 +33,18 @@ class Member:
         return await self.start(number)
 
     async def start(self, number: int, folder: Path | None = None) -> Hospital:
+        self.running[number] = await self.open(number, folder)
+        await self.settle()
+        return self.running[number]
+
+    async def open(self, number: int, folder: Path | None = None) -> Hospital:
         solo = copy.copy(self.harness.solo)
         solo.replica = number
         hospitals, session = self.harness.hospitals, self.harness.b.session
         site = hospital(
             hospitals, folder or self.folder(number), solo, "hospital-a", session, EPCIS
         )
-        self.running[number] = await self.opened.enter_async_context(site)
-        await self.settle()
-        return self.running[number]
+        return await self.opened.enter_async_context(site)
 
     async def stop(self, number: int, *, destroy: bool = False) -> None:
         """Stops a replica, and lets the others notice."""

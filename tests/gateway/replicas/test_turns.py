@@ -129,3 +129,28 @@ async def test_each_notification_is_sent_once_whichever_replica_runs(
         await notify(2)
         await member.start(0)
         await notify(3)
+
+
+async def test_two_machines_with_one_number_hold_back_an_attestation(member: Member) -> None:
+    await member.add()
+    await member.start(1, member.path / "copy")
+    await async_until(lambda: "replica.duplicate" in warnings(member, 0))
+    liz, _ = await member.harness.liz()
+    erasure = await erase(member.harness, liz)
+    first = member.running[0].gateway
+    await async_until(lambda: erasure in first.chain.siblings.running()[1].erased)
+    await async_until(lambda: erasure in first.eraser.unattested)
+    await first.eraser.attest_jointly()
+    state = member.harness.solo.store.state
+    assert ("hospital-a", None) in patient_queries.attestations(state, erasure)
+
+
+async def test_names_that_were_lost_with_a_replica_open_a_warning(member: Member) -> None:
+    second = await member.add()
+    await member.stop(0)
+    member.harness.a = second
+    liz, _ = await member.harness.liz()
+    await erase(member.harness, liz)
+    await member.stop(1, destroy=True)
+    await member.start(0)
+    assert len(await listed(member.ward(0))) == 1
