@@ -44,6 +44,7 @@ nav:
           - install.md
           - operating.md
           - production.md
+          - replicas.md
           - hardening.md
           - sizing.md
           - sign-in.md

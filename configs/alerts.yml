@@ -34,8 +34,16 @@ groups:
           summary: "{{ $labels.instance }} reports that the chain cannot tolerate another failure."
           description: Run medlock status to see which validators are not voting. Stop no other one.
 
+      - alert: MedlockReplicaDown
+        expr: medlock_replica_ready == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} reports that replica {{ $labels.replica }} cannot take over."
+          description: Run medlock replica list. No erasure is attested while a replica is down.
+
       - alert: MedlockWarning
-        expr: medlock_warnings{code!="quorum.at_risk"} > 0
+        expr: medlock_warnings{code!~"quorum.at_risk|replica.down"} > 0
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -1,6 +1,8 @@
 """Describes a member's replicas to the operator, as a list, as warnings and as metrics."""
 
+from collections import deque
 from collections.abc import Callable, Iterator
+from typing import Final
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
@@ -9,8 +11,13 @@ from client.models.node import ReplicaStatus
 from gateway.core.fence import Fence
 from gateway.core.siblings import Siblings
 from gateway.replicas.listing import Listing
+from node.clock import Clock
 from node.health.warnings import NodeWarning
 from p2p.wire import ReplicaReport
+
+CONTENDED_LOSSES: Final = 5
+CONTENDED_S: Final = 60.0
+"""A replica that loses the fencing token so often in this time is not the only one written to."""
 
 
 class Overview(Collector):
@@ -22,7 +29,11 @@ class Overview(Collector):
         listing: Listing,
         fence: Fence,
         own_report: Callable[[], ReplicaReport],
+        clock: Clock,
     ) -> None:
+        self._clock = clock
+        self._losses_s: deque[float] = deque(maxlen=CONTENDED_LOSSES)
+        fence.on_loss.append(lambda: self._losses_s.append(clock.monotonic_s()))
         self._siblings = siblings
         self._listing = listing
         self._fence = fence
@@ -61,6 +72,13 @@ class Overview(Collector):
                 "replica.duplicate",
                 f"two machines run as replica {number}, so this member attests no erasures",
                 "stop one of them, and destroy its directory",
+            )
+        since_s = self._clock.monotonic_s() - CONTENDED_S
+        if len(self._losses_s) == CONTENDED_LOSSES and self._losses_s[0] > since_s:
+            yield NodeWarning(
+                "replica.contended",
+                "writes or sign-ins arrive at several replicas at once, which makes them slow",
+                "have the load balancer send them to the ready replica with the lowest number",
             )
         for number, report in sorted(self._siblings.running().items()):
             if names := _differences(self._own_report(), report):

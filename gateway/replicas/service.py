@@ -55,7 +55,7 @@ class Replicas:
         self._instance = b""
         self.listing = Listing(chain, shared, vault.derive(b"replicas"))
         self.entrance = Entrance(chain, vault, shared, fence, self._disqualified)
-        self.overview = Overview(chain.siblings, self.listing, fence, self._own_report)
+        self.overview = Overview(chain.siblings, self.listing, fence, self._own_report, chain.clock)
         chain.registry.register(self.overview)
 
     def problem(self) -> Reason | None:

@@ -157,6 +157,10 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
         "Two machines run with the same replica number. The member attests no erasures until one "
         "of them has been stopped for a minute."
     ),
+    "replica.contended": (
+        "Several replicas keep taking the writing from each other. Nothing is lost, but check the "
+        "[load balancer](docs/replicas.md#set-up-the-load-balancer)."
+    ),
     "replica.differs": (
         "Another replica has other settings, staff names, apps or client keys, so an answer can "
         "depend on the replica that gives it."

@@ -51,6 +51,7 @@ WarningCode = Literal[
     "replica.down",
     "replica.duplicate",
     "replica.differs",
+    "replica.contended",
 ]
 WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
 

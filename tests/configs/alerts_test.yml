@@ -42,6 +42,15 @@ tests:
       - expr: *firing
         eval_time: 100m
         exp_samples: [{ labels: '{alertname="MedlockQuorumAtRisk"}', value: 1 }]
+  # Silent while another replica restarts.
+  - interval: 1m
+    input_series:
+      - { series: 'medlock_replica_ready{replica="1"}', values: 1x28 0x2 1x28 0x60 }
+    promql_expr_test:
+      - *silent
+      - expr: *firing
+        eval_time: 100m
+        exp_samples: [{ labels: '{alertname="MedlockReplicaDown"}', value: 1 }]
   # Silent for a brief warning.
   - interval: 1m
     input_series:

@@ -1,6 +1,5 @@
 """A request or a sign-in gets the same answer at every replica."""
 
-import io
 import json
 from dataclasses import dataclass
 from unittest.mock import AsyncMock
@@ -12,6 +11,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from client.wire import ASSERTION_TYPE, BEHIND_HEADER, DISCOVERY_PATH, OWN_AUDIENCE, TOKEN_PATH
 from gateway.core.siblings import SILENT_S
 from gateway.records import reading
+from tests.gateway.http.exports import allow, download, manifest
 from tests.gateway.http.harness import Hospital, observation
 from tests.gateway.replicas.conftest import Member
 from tests.support.randomness import random_bytes
@@ -69,6 +69,7 @@ async def cut_off(member: Member, *numbers: int) -> None:
     await async_until(is_known)
 
 
+@pytest.mark.guarantee("H5")
 @pytest.mark.parametrize("has_iat", [True, False])
 async def test_an_assertion_works_once_at_all_replicas(sign_in: SignIn, *, has_iat: bool) -> None:
     used = sign_in.assertion(has_iat=has_iat)
@@ -131,24 +132,20 @@ async def test_a_request_asks_the_validators_once_and_a_download_again(
 ) -> None:
     second = await member.add()
     liz, _ = await member.harness.liz()
-    path, owner = (
-        f"/Observation?patient={liz.hex()}",
-        {"X-Security-Context": f"Patient/{liz.hex()}"},
-    )
-    headers = {"Content-Type": "application/pdf"} | owner
-    scan = await member.running[0].ask(
-        "POST", "/Binary", data=io.BytesIO(bytes(3 << 20)), headers=headers
-    )
-    download = scan.headers["Location"].partition("/fhir/R4")[2].partition("/_history")[0]
-    for first_read in (path, download):
-        assert (await second.get(first_read)).status == 200
+    for _ in range(3):
+        await second.post("/Observation", observation(f"Patient/{liz.hex()}"))
+    path = f"/Observation?patient={liz.hex()}"
+    assert (await second.get(path)).status == 200
+    allow(second, "TREAT")
+    files = (await manifest(second, "/Patient/$export?_type=Observation"))["output"]
     await member.settle()
     confirm = AsyncMock(return_value=True)
     monkeypatch.setattr(second.solo, "confirm_current", confirm)
-    assert len((await second.get(path)).resources) == 1
+    assert len((await second.get(path)).resources) == 4
     assert confirm.await_count == 1
-    assert len((await second.get(download)).body) == 3 << 20
-    assert confirm.await_count >= 1 + (3 << 20) // reading.STREAM_CHUNK_BYTES
+    monkeypatch.setattr(reading, "STREAM_CHUNK_BYTES", 1)
+    assert len(await download(second, files)) == 4
+    assert confirm.await_count >= 1 + 4
 
 
 async def test_a_replica_without_a_quorum_answers_only_if_no_other_can(member: Member) -> None:

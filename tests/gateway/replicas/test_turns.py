@@ -58,6 +58,7 @@ async def test_repeated_reads_on_both_reach_the_access_log(member: Member) -> No
     assert warnings(member, 0) == warnings(member, 1) == []
 
 
+@pytest.mark.guarantee("L7")
 @pytest.mark.parametrize("end", ["returns", "is removed"])
 async def test_an_erasure_is_attested_only_when_every_replica_has_done_it(
     member: Member, end: str
@@ -154,3 +155,11 @@ async def test_names_that_were_lost_with_a_replica_open_a_warning(member: Member
     await member.stop(1, destroy=True)
     await member.start(0)
     assert len(await listed(member.ward(0))) == 1
+
+
+async def test_writes_that_keep_alternating_are_reported(member: Member) -> None:
+    await member.add()
+    for number in range(12):
+        assert warnings(member, 0) == [] or number > 8
+        await member.running[number % 2].gateway.fence.take()
+    assert warnings(member, 0) == ["replica.contended"]
