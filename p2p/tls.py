@@ -70,7 +70,9 @@ class TrustedPeers:
                 self._fingerprints.append((sha256(der).digest(), member))
             else:
                 self.unusable[member] = f"the certificate {error}"
-        if own_member is not None and self._trust(identity.certificate_der) is None:
+        if own_member is not None:
+            self.server.load_verify_locations(cadata=identity.certificate_der)
+            self.client.load_verify_locations(cadata=identity.certificate_der)
             self._fingerprints.append((sha256(identity.certificate_der).digest(), own_member))
 
     def _trust(self, der: bytes) -> str | None:

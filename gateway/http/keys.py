@@ -10,7 +10,7 @@ from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey
 from chain.types import PrincipalId
 from client.errors import WalletError
-from gateway.http.app_keys import SERVICE_KEYS, STAFF_NAMES
+from gateway.http.app_keys import CHAIN, SERVICE_KEYS, STAFF_NAMES
 from gateway.keys.service_keys import KeysDocument, ServiceKeys
 from node.api.auth.access import Scope, scoped
 from node.api.server.calls import Call
@@ -85,7 +85,7 @@ def _keys_to_replace(call: Call) -> ServiceKeys:
     """Returns the gateway's `ServiceKeys`, or raises a `Problem` if the caller may not change them.
     A stolen service key must not be able to fill the wallet with new keys."""
     require_administrator(call, "generate new gateway keys")
-    if call.backend.replica != 0:
+    if call.request.app[CHAIN].siblings.number != 0:
         raise Problem(
             409,
             "replica.not_first",

@@ -138,7 +138,7 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
         "[FHIR subscription](docs/fhir-subscriptions.md#when-something-fails) is failing."
     ),
     "gateway.superseded": (
-        "A [second gateway](docs/gateway.md#run-one-gateway-for-each-member) writes for this "
+        "A [second gateway](docs/gateway.md#never-copy-a-gateway) writes for this "
         "member, so this one has stopped writing."
     ),
     "gateway.time_zone": (

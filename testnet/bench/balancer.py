@@ -85,6 +85,5 @@ class Balancer:
 def _further_servers(line: str, count: int) -> str:
     """Returns the `line` about replica 1 once for each replica after the first."""
     return "".join(
-        line.replace("192.0.2.11", f"192.0.2.1{number}").replace("replica-1", f"replica-{number}")
-        for number in range(1, count)
+        re.sub(r"(?<=192\.0\.2\.1)1|(?<=[a-z]-)1", str(number), line) for number in range(1, count)
     )

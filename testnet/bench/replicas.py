@@ -89,7 +89,8 @@ async def _searches(
 
 @asynccontextmanager
 async def _behind_haproxy(testnet: Testnet, patient: str) -> AsyncIterator[Ward]:
-    balancer = Balancer("haproxy", *free_ports(2), changes=WITHOUT_TLS)
+    api_port, mllp_port = free_ports(2)
+    balancer = Balancer("haproxy", api_port, mllp_port, WITHOUT_TLS)
     async with network.operating(testnet, AUTHOR, WAIT_S) as transport:
         token = (await transport.token()).text  # It outlasts the faults.
 

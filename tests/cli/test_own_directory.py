@@ -19,8 +19,10 @@ from aiohttp.test_utils import TestServer
 from chain.document import to_document
 from cli.arguments import FOR_ANY_USER, own_file
 from cli.main import main
+from client.files import write_atomically
 from client.wallets.wallet import Wallet, card, load_wallet, save_wallet
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
+from gateway.keys.vault import open_vault_key
 from node.operator.directory import Directory
 from node.operator.keys import RANDOM_PASSPHRASE
 from tests.cli.command_tree import COMMANDS, options_of
@@ -44,6 +46,7 @@ BY_ADMINISTRATORS = {
         "supply strike",
     ),
     "principal unblock",
+    *("replica add", "replica remove"),
     *("principal block", "principal enroll", "principal list", "principal rotate-key"),
     *("consortium organization rotate-key", "consortium proposal vote"),
     *("supply excursion dispose", "supply quarantine lift", "supply party register"),
@@ -142,6 +145,8 @@ ARGUMENTS = {
     "careplan propose": [PLAN, "--patient", ID],
     "careplan revise": [LONG_ID, PLAN],
     "quorum sign": ["statement.json", "--gone", "hospital-b"],
+    "replica add": ["1", "replica.file", "--address", "a:1", "--passphrase-file", "passphrase"],
+    "replica remove": ["1", "--destroyed"],
     "supply capture": ["event.json"],
     "supply count": ["01/10614141073464/10/A1", "93"],
     "supply locate": [PACK],
@@ -209,6 +214,9 @@ def founded(fake_node: FakeNode, tmp_path_factory: pytest.TempPathFactory) -> Pa
     ):
         with pytest.raises(SystemExit, match="0"):
             main(command.split())
+    directory = Directory(path)
+    passphrase = directory.passphrase(directory.load_config({}, {}).config)
+    open_vault_key(directory.keys_path, passphrase, random_bytes, create=True)
     return path
 
 
@@ -254,6 +262,7 @@ def operator(
     forget_settings(monkeypatch)
     made = Operator(Terminal(capsys), fake_node, shutil.copytree(founded, tmp_path / "node"))
     Path(VALUES["card"]).write_text(json.dumps(to_document(card(made.wallet("service")))), "utf-8")
+    write_atomically(Path("passphrase"), b"the passphrase of a new file")
     Path("event.json").write_text(json.dumps(EVENT), "utf-8")
     return made
 

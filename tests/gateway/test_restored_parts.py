@@ -48,6 +48,7 @@ from tests.gateway.following import on_disk, running, settled
 from tests.gateway.harness import Harness, Hospitals, open_gateway
 from tests.node.cluster import Mesh, Switchboard
 from tests.support.databases import detach
+from tests.support.vaults import stored_key
 from tests.support.waiting import TIMEOUT_S, async_until
 
 A, B = "hospital-a", "hospital-b"
@@ -223,7 +224,7 @@ class Pair:
             *map(self.backend.attachments.has, patient.contents),
             *(each in indexed for each in patient.records),
             bool(gateway.persons.patients_of(patient.wallet.principal)),
-            gateway.vault.category_key(patient.key.name) is not None,
+            stored_key(gateway.vault, patient.key.name) is not None,
         }
 
 

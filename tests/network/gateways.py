@@ -42,6 +42,7 @@ from testnet.state import load_testnet
 from tests.gateway.http.harness import Reply
 from tests.network.harness import Testnet, in_half_an_hour_ms
 from tests.support.randomness import random_bytes
+from tests.support.vaults import stored_key
 from tests.support.waiting import TIMEOUT_S, async_until
 
 A, B = "hospital-a", "hospital-b"
@@ -286,7 +287,7 @@ class StolenNode:
         wanted = tuple(names)
         vault = open_vault(self._copy.path, self._passphrase, self._wallet.author, random_bytes)
         try:
-            found = {key for name in wanted if (key := vault.category_key(name)) is not None}
+            found = {key for name in wanted if (key := stored_key(vault, name)) is not None}
         finally:
             vault.close()
         for raw in self._attachments:

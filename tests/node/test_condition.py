@@ -14,7 +14,9 @@ from node.blocks.execution import Executed, InvalidBlock
 from node.health.condition import (
     BEHIND_S,
     CODES,
+    KEYS_OUTDATED,
     RECENT_S,
+    REPLICA_REMOVED,
     Facts,
     Refused,
     StuckConsumer,
@@ -88,6 +90,16 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
     "database": (replace(HEALTHY, database=("is full", "free it")), "gateway.database", "is full"),
     "foreign key": (replace(HEALTHY, has_organization_key=False), "gateway.foreign_key", "lacks"),
     "indexing": (replace(HEALTHY, is_gateway_behind=True), "gateway.behind", "earlier blocks"),
+    "outdated replica": (
+        replace(HEALTHY, replica_problem=KEYS_OUTDATED, has_organization_key=False),
+        "replica.keys_outdated",
+        "lacks keys",
+    ),
+    "removed replica": (
+        replace(HEALTHY, replica_problem=REPLICA_REMOVED, stuck=StuckConsumer("grants", 7, 60.0)),
+        "replica.removed",
+        "not on its member's list",
+    ),
     "stuck consumer": (
         replace(HEALTHY, stuck=StuckConsumer("grants", 7, 60.0)),
         "gateway.stalled",

@@ -93,7 +93,10 @@ def test_reports_a_gateway_that_is_stuck_but_not_one_that_is_idle_slow_or_cut_of
         assert process is not None
         heights, database = {"release": 0}, in_memory()
         process.backend.health.gateway = Mock(
-            heights=lambda: heights, database=database, index_status=Mock(is_behind=lambda: False)
+            heights=lambda: heights,
+            database=database,
+            replica_problem=lambda: None,
+            index_status=Mock(is_behind=lambda: False),
         )
         simulation.advance(CONSUMER_STALLED_S + 2)
         commit()
@@ -123,7 +126,10 @@ def test_reports_a_gateway_that_is_behind_unless_another_reason_explains_it() ->
         assert process is not None
         database = in_memory()
         process.backend.health.gateway = Mock(
-            heights=dict, database=database, index_status=Mock(is_behind=lambda: True)
+            heights=dict,
+            database=database,
+            replica_problem=lambda: None,
+            index_status=Mock(is_behind=lambda: True),
         )
         simulation.until(lambda: codes(simulation, "a") == ["gateway.behind"], 10)
         assert process.backend.can_commit(), "the gateway needs to commit in order to catch up"

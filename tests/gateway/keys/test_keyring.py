@@ -11,6 +11,7 @@ from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.record import CategoryOpen
 from tests.gateway.harness import Harness
+from tests.support.vaults import stored_key
 
 TEXT = b"text"
 
@@ -115,9 +116,9 @@ async def test_key_found_during_an_erasure_is_not_cached(
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     assert (await harness.submit(administrator, ErasureApprove(case))).ok
     assert await harness.a.keyring.find(name) == harness.general
-    assert harness.a.vault.category_key(name) is None
+    assert stored_key(harness.a.vault, name) is None
     again = harness.hospital("hospital-a")
-    assert again.vault.category_key(name) is None
+    assert stored_key(again.vault, name) is None
     again.local_log.close()
 
 

@@ -17,6 +17,7 @@ from ledger.schema.consent import ConsentRevoke
 from node.backend import Busy
 from tests.gateway.following import Consumers, epochs, log, opens
 from tests.gateway.harness import DAY_MS, HOUR_MS, Harness
+from tests.support.vaults import stored_key
 from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
@@ -72,7 +73,7 @@ async def test_revocation_rotates_the_key_and_hides_later_records(
     with pytest.raises(NotARecipient):
         opens(harness, harness.b.chain.wallet, name)
     assert opens(harness, harness.anna, name) == opens(harness, harness.a.chain.wallet, name)
-    assert harness.a.vault.category_key(name) == opens(harness, harness.anna, name)
+    assert stored_key(harness.a.vault, name) == opens(harness, harness.anna, name)
 
 
 async def test_denial_rotates_the_key(consumers: Consumers) -> None:

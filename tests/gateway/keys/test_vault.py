@@ -27,6 +27,7 @@ from tests.gateway.keys.vault_data import (
 )
 from tests.support.databases import KEY, new_database
 from tests.support.randomness import random_bytes
+from tests.support.vaults import stored_key
 
 
 @pytest.fixture
@@ -115,7 +116,7 @@ def test_concurrent_writes_lose_nothing(vault: Vault) -> None:
     keys = [key_of(epoch=epoch) for epoch in range(12)]
     with ThreadPoolExecutor(4) as threads:
         list(threads.map(vault.store_write_keys, keys))
-    assert [vault.category_key(key.name) for key in keys] == keys
+    assert [stored_key(vault, key.name) for key in keys] == keys
 
 
 def test_forget_deletes_only_its_scope(vault: Vault) -> None:

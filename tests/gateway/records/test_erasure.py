@@ -16,6 +16,7 @@ from node.blocks.references import erased_by
 from storage.errors import AttachmentErased
 from tests.gateway.following import Consumers, approve, attested, log, on_disk, request_erasure
 from tests.gateway.harness import Harness
+from tests.support.vaults import stored_key
 from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
@@ -89,7 +90,7 @@ async def test_erased_patient_is_deleted_from_disk_and_vault_and_attested(
             harness.solo.attachments.read(digest)
         assert is_gone(harness, raw)
     assert harness.a.persons.patients_with_number("urn:mrn|1") == ()
-    assert harness.a.vault.category_key(name) is None
+    assert stored_key(harness.a.vault, name) is None
     assert harness.a.persons.entry(record) is None
 
 

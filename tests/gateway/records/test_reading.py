@@ -34,6 +34,7 @@ from ledger.schema.record import RecordAmend
 from node.backend import Busy
 from storage.errors import AttachmentMissing
 from tests.gateway.harness import DAY_MS, Harness
+from tests.support.vaults import stored_key
 from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
@@ -138,7 +139,7 @@ async def test_author_grants_the_key_after_a_consented_access(
     (entry,) = harness.accesses()
     assert (entry.basis, entry.cited) == ("consent", consent)
     # The key is cached, so the next read needs no grant, but it is still logged.
-    assert harness.b.vault.category_key(harness.name(record)) == harness.general
+    assert stored_key(harness.b.vault, harness.name(record)) == harness.general
     await harness.b.reader.open(harness.b.requester(), [record])
     assert len(harness.accesses()) == 2
 
@@ -286,7 +287,7 @@ async def test_emergency_opens_only_the_summary(harness: Harness) -> None:
     builder.add(EmergencyOpen(case, (), builder.note("why", harness.anna.principal, readers)))
     assert (await harness.finish(builder)).ok
     name = harness.name(summary)
-    key = harness.a.vault.category_key(name)
+    key = stored_key(harness.a.vault, name)
     assert key is not None
     async with harness.granting_keys(key):
         (opened,) = await harness.b.reader.open(requester, [summary])
@@ -577,7 +578,7 @@ async def test_no_clinical_text_in_files_logs_or_reprs(
     harness.solo.is_ready = False
     await harness.a.reader.open(harness.a.requester(), [record])
     on_disk = b"".join(path.read_bytes() for path in harness.path.rglob("*") if path.is_file())
-    secret = harness.a.vault.category_key(opened.name)
+    secret = stored_key(harness.a.vault, opened.name)
     assert secret is not None
     for leaked in (b"canary", secret.secret):
         assert leaked not in on_disk

@@ -17,6 +17,7 @@ from ledger.ids import new_case_id, new_record_id, organization_owner
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from tests.gateway.following import Consumers, opens
 from tests.gateway.harness import Harness
+from tests.support.vaults import stored_key
 
 TEXT = b'{"resourceType":"Condition"}'
 
@@ -48,7 +49,7 @@ async def test_registers_a_new_patient_with_records_and_saves_the_wallet(
     kept = load_wallet(patients(consumers) / f"patient-{patient.principal.hex()}.wallet", b"secret")
     assert replace(kept, category_keys=()) == patient.demo_wallet
     name = consumers.harness.name(written.outcome[0])
-    assert consumers.hospital.vault.category_key(name) == opens(consumers.harness, kept, name)
+    assert stored_key(consumers.hospital.vault, name) == opens(consumers.harness, kept, name)
     assert (await consumers.writer.key_for(patient.principal)).name == name
 
 

@@ -82,7 +82,8 @@ async def test_document_is_deterministic(node: Node) -> None:
 async def test_every_endpoint_refers_to_its_response_type(node: Node) -> None:
     paths = (await node.get("/openapi.json")).document["paths"]
     declared = [each for each in vars(endpoints).values() if isinstance(each, endpoints.Endpoint)]
-    declared.remove(endpoints.WAITING)  # This node has no gateway.
+    for of_gateway in (endpoints.WAITING, endpoints.REPLICAS):
+        declared.remove(of_gateway)
     assert len(declared) > 50
     for endpoint in declared:
         content = paths[endpoint.path]["get"]["responses"]["200"]["content"]
