@@ -22,6 +22,7 @@ from client.errors import WalletError
 from client.files import read_bounded, write_atomically
 from client.wallets.encrypted_file import FILE_BYTES_MAX, MODERATE, PLAIN_BYTES_MAX, lock, unlock
 from gateway.core.changes import mark_restored
+from gateway.core.shared_state import note_restored
 from gateway.database import Database, DatabaseProblem
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
@@ -282,6 +283,7 @@ def restore_entries(database: Database, backup: Backup) -> None:
             for name, content in backup.entries[namespace]:
                 if stored.get(name) is None:
                     stored.put(name, content)
+                    note_restored(database, namespace, name)
 
 
 def vault_key(directory: Directory, config: NodeConfig) -> bytes:

@@ -40,17 +40,23 @@ def prepare(
             why="a replica serves what its member's gateway serves",
             fix="start the node once with its service wallet in keys/",
         )
-    left_out = {directory.objects_path, directory.address_path, directory.config_path}
-    left_out.add(config.storage_objects_credentials_file or directory.objects_path)
-    names = {os.path.relpath(path, directory.path) for path in left_out}
-    # Other wallets in keys/ are left out too, because an administrator's can have any name.
-    names.update(name for name in files if name.endswith(".wallet") and name not in _KEY_FILES)
-    files = {name: content for name, content in files.items() if name not in names}
+    files = {name: files[name] for name in files if _is_needed(name, directory, config)}
     keys = replace(directory.load_keys(config), consensus=())
     limits = limits_for(directory.keys_path, passphrase)
     files[_NODE_KEYS] = encrypt_node_keys(keys, passphrase, os.urandom, limits)
     files[directory.config_path.name] = _settings(directory, config, number, address).encode()
     return Backup(time_ms, files, passphrase, {}, {})
+
+
+def _is_needed(name: str, directory: Directory, config: NodeConfig) -> bool:
+    """Returns whether a replica gets the file `name` of its member's own node as it is."""
+    path = directory.path / name
+    own = (directory.objects_path, directory.address_path, directory.config_path)
+    if path in (*own, config.storage_objects_credentials_file):
+        return False
+    # Any other file in keys/ may be an administrator's wallet, or a copy of the consensus key.
+    is_named = name in _KEY_FILES or path in backups.configured_files(directory, config)
+    return is_named or path.parent != directory.keys_path
 
 
 def _settings(directory: Directory, config: NodeConfig, number: int, address: str) -> str:

@@ -209,6 +209,7 @@ class ReplicaReport(Record, frozen=True):
     duties. `positions` has how far each duty has come. `erased` lists the erasures that the sender
     has carried out, and that its member has yet to attest. `problem` is the code of the first
     reason that the sender is not ready, and `files` has hashes of its operator's files, by name.
+    `latest_issued_ms` is the latest `iat` of any sign-in assertion that it may have accepted.
     """
 
     instance: Nonce
@@ -219,6 +220,7 @@ class ReplicaReport(Record, frozen=True):
     software: VersionName
     problem: _Name | None
     files: Annotated[dict[_Name, Annotated[bytes, Meta(max_length=32)]], Meta(max_length=16)]
+    latest_issued_ms: Unsigned
 
 
 BulkMessage = (

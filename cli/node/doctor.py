@@ -24,6 +24,7 @@ from gateway.database.engines import PostgresqlDatabase
 from gateway.database.keys import Keys
 from gateway.database.sqlite import DATABASE_FILE
 from gateway.keys.vault import GATEWAY_FOLDER, KEY_BYTES, VAULT_KEY
+from gateway.replicas.database import check_database
 from node.operator.directory import Directory
 from node.operator.errors import Exit, FileUnusable, OperatorError
 from node.operator.keys import SERVICE_WALLET
@@ -111,6 +112,8 @@ def _open_database(found: Examination) -> None:
     if has_key and (url is not None or has_file):
         with gateway_database(directory, found.config) as database:
             database.ping()
+            with database.reading() as rows:
+                check_database(rows, found.config.replica_number)
     elif url is not None:
         # Before the first start there is no key, and this is the one call that needs none.
         try:

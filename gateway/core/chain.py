@@ -201,6 +201,17 @@ class Chain:
         ledger."""
         return self._registered_key() is not None
 
+    def is_outdated_replica(self) -> bool:
+        """Returns whether this replica lacks the newest key of its service or organization. They
+        are generated on replica 0, whose own codes say when it lacks them."""
+        if self.siblings.number == 0:
+            return False
+        entry = queries.principal(self.state, self.wallet.principal)
+        if entry is None or not entry.signing_keys:
+            return True
+        held = activate_pending_keys(self.wallet, entry).signing_key.public
+        return held != entry.signing_keys[-1].public_key or not self.has_organization_key()
+
     def _registered_key(self) -> EncryptionKey | None:
         entry = queries.organization(self.state, self.member)
         held = (key.public for key in self.wallet.organization_keys)

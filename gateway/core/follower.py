@@ -311,6 +311,9 @@ class Follower:
                 await self._retry(state, failure[1], failure[2])
 
     async def _await_turn(self, consumer: BlockConsumer, height: int) -> None:
+        # It would pass over the records that only the new keys open, and never return to them.
+        while self._chain.is_outdated_replica():  # noqa: ASYNC110 - it lasts until a restart
+            await asyncio.sleep(READY_POLL_S)
         if consumer.name in self._duties:
             await self._chain.siblings.until_turn(consumer.name, height)
 

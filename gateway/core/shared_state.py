@@ -34,6 +34,7 @@ VALUES_AT_ONCE: Final = 32
 _IS_REPLAY: Final = ContextVar("replaying an erasure", default=False)
 _KEY_BYTES: Final = 16
 _CHANGED: Final = "gateway.store_changed"
+_RESTORED: Final = "restored values"
 _FOLLOWED_BLOCKS_MAX: Final = 64
 """After a longer gap, comparing all values costs less than asking each block."""
 
@@ -81,6 +82,11 @@ class NotSharedError(Busy):
     fix = "send the request again; if this persists, ask the operator to run medlock status"
 
 
+def note_restored(database: Database, kind: str, name: bytes) -> None:
+    """Notes that a value has come from a backup, so that the other replicas may have deleted it."""
+    EncryptedMap(database, _RESTORED).put(msgspec.msgpack.encode((kind, name)), b"")
+
+
 class SharedState:
     """The values that a member's gateways share. `secret` is the same on all of them. Without
     replicas, nothing is marked or sent. Synchronous methods block."""
@@ -93,6 +99,8 @@ class SharedState:
         self._box = Aead(hmac.digest(secret, b"values", "sha256"))
         self._places = EncryptedMap(database, "shared places")
         self._due = EncryptedMap(database, "shared changes")
+        self._restored = EncryptedMap(database, _RESTORED)
+        self._may_have_restored = True
         self._holders: dict[str, Holder] = {}
         self._listeners: list[Callable[[], None]] = []
         self._turn = TimedSemaphore()
@@ -114,7 +122,7 @@ class SharedState:
 
     def is_loaded(self) -> bool:
         """Returns whether the database has been compared with the chain since the start."""
-        return self._height is not None
+        return self._height is not None and not self._may_have_restored
 
     def is_on_chain(self, kind: str, name: bytes) -> bool:
         return self._on_chain(self._key_of(kind, name)) is not None
@@ -295,12 +303,14 @@ class SharedState:
     async def catch_up(self) -> None:
         """Stores the values that other replicas have committed up to the tip. Raises `Busy`."""
         has_values = self._height is not None or self._siblings.has_stored_values()
-        if has_values and self._height != self._chain.tip().height:
+        if has_values and (self._height != self._chain.tip().height or self._may_have_restored):
             async with self._turn:
                 await self._catch_up()
 
     async def _catch_up(self) -> None:
         chain = self._chain
+        if self._may_have_restored and chain.freshness() == "current":
+            await self.settle_restored()
         height = chain.tip().height
         if height == self._height:
             return
@@ -312,6 +322,23 @@ class SharedState:
                 await chain.in_thread(partial(self._adopt, part, contents))
                 self._tell_listeners()
         self._height = height
+
+    async def settle_restored(self) -> None:
+        """Deletes the values from a backup that the other replicas no longer have. Without other
+        replicas, it keeps them for good. The node must have all blocks."""
+        if await self._chain.in_thread(self._drop_deleted):
+            self._tell_listeners()
+        self._may_have_restored = False
+
+    def _drop_deleted(self) -> bool:
+        with self._database.writing():
+            restored = self._restored.items()
+            for named, _ in restored:
+                kind, name = msgspec.msgpack.decode(named, type=tuple[str, bytes])
+                if self._siblings.others() and not self.is_on_chain(kind, name):
+                    self._holders[kind].adopt(name, None)
+                self._restored.remove(named)
+        return bool(restored)
 
     def _written_since(self, height: int) -> set[bytes] | None:
         """Returns the member's keys that the new blocks have written, or None if unknown."""

@@ -69,6 +69,8 @@ class Siblings:
         """When this replica last had no quorum, by the monotonic clock."""
         self.deferred_until_s = -math.inf
         """Until when another replica comes first for sign-ins while this one has no quorum."""
+        self.may_work: Callable[[], bool] = lambda: True
+        """Returns False while this replica is not fit for any duty."""
         backend.on_report(self._hear)
 
     # The list, which is on the chain.
@@ -146,9 +148,19 @@ class Siblings:
     def is_another_working(self) -> bool:
         return any(report.works for report in self.running().values())
 
-    def has_another_erased(self, erasure: bytes) -> bool:
-        """Returns whether another replica has reported `erasure` as carried out. Thread-safe."""
-        return any(erasure in heard.report.erased for heard in list(self._heard.values()))
+    async def reports_since(self, height: int) -> list[ReplicaReport] | None:
+        """Waits for a new report from each other replica, made once it had the block `height`.
+        Returns None if one of them is down or slow."""
+        before = self.running()
+        for _ in range(round(SILENT_S / POLL_S)):
+            reports = self.running()
+            if reports.keys() != self.others():
+                return None
+            is_new = all(report is not before.get(number) for number, report in reports.items())
+            if is_new and all(report.height >= height for report in reports.values()):
+                return list(reports.values())
+            await asyncio.sleep(POLL_S)
+        return None
 
     def down(self) -> list[int]:
         """Returns the other replicas that have had time to report, and are silent."""
@@ -156,11 +168,6 @@ class Siblings:
 
     def _is_informed(self) -> bool:
         return self.running().keys() == self.others() or self._has_listened()
-
-    async def until_informed(self) -> None:
-        """Waits until each other replica has reported, or has had time to."""
-        while not self._is_informed():  # noqa: ASYNC110 - silence has no event
-            await asyncio.sleep(POLL_S)
 
     def _has_listened(self) -> bool:
         since_s = self._listening_since_s
@@ -212,10 +219,10 @@ class Siblings:
 
     def _ahead(self) -> list[ReplicaReport] | None:
         """Returns the reports of the working replicas with a lower number. Returns None if this one
-        must do no duty: it was removed, or has yet to hear what the others did without it."""
+        must do no duty: it is unfit, or has yet to hear what the others did without it."""
         if not self.others():
             return []
-        if self.is_removed() or not self._is_informed():
+        if not (self.may_work() and self._is_informed()):
             return None
         running = self.running()
         return [

@@ -238,8 +238,17 @@ class Inbox:
             earlier = rows.all("SELECT message FROM inbox_entry WHERE code = ?", (RESTORED,))
             self._close([found for (found,) in earlier], 0)
             self._insert(entry, loss, 0, self._chain.clock.wall_ms())
+            self._shared.note_change(KIND, entry)
         self._note_change()
         _LOG.warning("the gateway has lost data, so every chart warns; see medlock inbox list")
+
+    def share_losses(self) -> None:
+        """Gives the other replicas each entry about lost data that they lack."""
+        with self._database.writing() as rows:
+            found = rows.all("SELECT message FROM inbox_entry WHERE code = ?", (RESTORED,))
+            for (entry,) in found:
+                if not self._shared.is_on_chain(KIND, entry):
+                    self._shared.note_change(KIND, entry)
 
     def _without_repeats(self, rejections: Mapping[bytes, Rejection]) -> dict[bytes, Rejection]:
         new = {}

@@ -155,6 +155,8 @@ class OutsideNames(BlockConsumer):
         self._marks = ChainMarks(chain, vault.derive_for_ids(b"erased names"))
         self.on_lost: Callable[[], None] = lambda: None
         """Called when records were erased before their names could be remembered."""
+        self.is_remembered_elsewhere: Callable[[bytes], bool] = lambda _: False
+        """Returns whether another replica has carried out an erasure."""
 
     # Names in use.
 
@@ -251,7 +253,7 @@ class OutsideNames(BlockConsumer):
 
     def remember(self, erasure: bytes) -> None:
         """Stores the names that `erasure` covers. Call it before the index forgets the records, and
-        `publish` afterward. Await `Siblings.until_informed` first. Idempotent."""
+        `publish` afterward. Idempotent."""
         with self._chain.snapshot() as state:
             entry, owner = patient_queries.erasure(state, erasure), owner_of(erasure)
             if entry is None or entry.status not in {"erasing", "erased"}:
@@ -272,7 +274,7 @@ class OutsideNames(BlockConsumer):
                 except DamagedRow:  # It cannot be rebuilt, and the erasure must still delete it.
                     _LOG.error("a row is damaged, so a feed may bring back some erased records")
         # A replica that is done has published the names, or has warned of their loss itself.
-        if is_lost and not self._chain.siblings.has_another_erased(erasure):
+        if is_lost and not self.is_remembered_elsewhere(erasure):
             self.on_lost()
         self._store(
             [(record[-SUFFIX_BYTES:], day, erased[record]) for record in erased], is_on_chain=True
@@ -386,7 +388,6 @@ class OutsideNames(BlockConsumer):
         names = [_ROW.unpack(row) for row in self._marks.values_in(block)]
         await self._chain.in_thread(partial(self._store, names, is_on_chain=True))
         for erasure in approved_erasures(block):
-            await self._chain.siblings.until_informed()
             await self._chain.in_thread(partial(self.remember, erasure))
 
 

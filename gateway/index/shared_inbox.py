@@ -5,7 +5,6 @@ from typing import Final
 
 import msgspec
 
-from client.inbox import RESTORED
 from gateway.database import Database, Rows
 from gateway.database.encrypted_map import EncryptedMap
 
@@ -33,7 +32,7 @@ class _Entry(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SharedEntries:
-    """The inbox as a `Holder`. An entry about lost data concerns one replica, and is left out.
+    """The inbox as a `Holder`.
 
     `next_number()` numbers new content. `adopted(entry, was_erased)` is called for each entry from
     the chain, and `close(entry)` for each that another replica has closed.
@@ -55,13 +54,13 @@ class SharedEntries:
 
     def names(self) -> list[bytes]:
         with self._database.reading() as rows:
-            found = rows.all("SELECT message FROM inbox_entry WHERE code <> ?", (RESTORED,))
+            found = rows.all("SELECT message FROM inbox_entry")
         return [entry for (entry,) in found]
 
     def get(self, name: bytes) -> bytes | None:
         with self._database.reading() as rows:
-            select = "SELECT format, code, content FROM inbox_entry WHERE message = ? AND code <> ?"
-            row = rows.one(select, (name, RESTORED))
+            select = "SELECT format, code, content FROM inbox_entry WHERE message = ?"
+            row = rows.one(select, (name,))
             if row is None:
                 return None
             format_name, code, status = row

@@ -110,15 +110,6 @@ class ServiceKeys:
             last is not None and at_ms < last.overlap_until_ms,
         )
 
-    def has_newest_keys(self) -> bool:
-        """Returns whether the wallet has the service's newest key and the organization's key."""
-        chain = self._chain
-        entry = queries.principal(decoded(chain.state), chain.wallet.principal)
-        if entry is None or not entry.signing_keys:
-            return False
-        is_newest = entry.signing_keys[-1].public_key == chain.wallet.signing_key.public
-        return is_newest and chain.has_organization_key()
-
     def _with_registered_keys(self, wallet: Wallet) -> Wallet:
         state = decoded(self._chain.state)
         entry = queries.principal(state, wallet.principal)

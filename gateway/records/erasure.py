@@ -12,8 +12,10 @@ from functools import partial
 from typing import Final, Protocol
 
 from chain.errors import InvalidMessage, Rejected
+from chain.peers import REPLICAS_MAX
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.follower import BlockConsumer, FollowedBlock
+from gateway.core.shared_map import SharedMap
 from gateway.core.shared_state import SharedState
 from gateway.database import Database
 from gateway.database.encrypted_map import EncryptedMap
@@ -31,6 +33,7 @@ from p2p.wire import REPORTED_ERASURES_MAX
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 DECLARE_POLL_S: Final = 1.0
+_NAMED: Final = "named erasures"
 
 Forget = Callable[[bytes, bytes | None, bytes | None], None]
 """A blocking callback (owner, category, record) that durably deletes local data about the record or
@@ -93,8 +96,8 @@ class Eraser(BlockConsumer):
         self._stored_unattested = EncryptedMap(database, "unattested erasures")
         self.unattested: set[bytes] = set()
         """The erasures that this replica has carried out, and that wait for the others."""
-        self.is_loaded = asyncio.Event()
-        """Set once `load_unattested` has run."""
+        self._named = SharedMap(database, _NAMED, shared)
+        """Tells the other replicas, even after this one is gone, that it has published names."""
 
     def load_unattested(self) -> None:
         """Blocking."""
@@ -135,7 +138,6 @@ class Eraser(BlockConsumer):
 
     async def _erase(self, erasure: bytes, entry: ErasureEntry) -> None:
         await self._shared.catch_up()  # Otherwise, values that it must delete could come later.
-        await self._chain.siblings.until_informed()
         await self._chain.in_thread(partial(self._names.remember, erasure))
         for record in entry.records or (None,):
             await self._chain.in_thread(partial(self._forget_for, erasure, entry.category, record))
@@ -173,17 +175,34 @@ class Eraser(BlockConsumer):
             raise CopiesRemainError
         await self._chain.finish_erasures(erasure)
         if self._chain.siblings.others():
-            await self._chain.in_thread(partial(self._stored_unattested.put, erasure, b""))
+            await self._chain.in_thread(partial(self._note_done, erasure))
             self.unattested.add(erasure)
         else:
             await self._commit_attestation(erasure)
+
+    def _note_done(self, erasure: bytes) -> None:
+        with self._database.writing():
+            self._stored_unattested.put(erasure, b"")
+            self._named.put(erasure + bytes([self._chain.siblings.number]), b"")
+
+    def _note_attested(self, erasure: bytes) -> None:
+        with self._database.writing():
+            self._stored_unattested.remove(erasure)
+            for name in _names_of(erasure):
+                if self._named.get(name) is not None:
+                    self._named.remove(name)
+
+    def is_done_somewhere(self, erasure: bytes) -> bool:
+        """Returns whether the chain shows that a replica has carried out the unattested `erasure`.
+        Blocking."""
+        return any(self._shared.is_on_chain(_NAMED, name) for name in _names_of(erasure))
 
     async def attest_jointly(self) -> None:
         """Attests each erasure that all listed replicas report as carried out. Raises the errors of
         `Chain.send`."""
         for erasure in sorted(self.unattested)[:REPORTED_ERASURES_MAX]:
             if not await self._chain.in_thread(partial(self._is_required, erasure)):
-                await self._chain.in_thread(partial(self._stored_unattested.remove, erasure))
+                await self._chain.in_thread(partial(self._note_attested, erasure))
                 self.unattested.remove(erasure)
             elif self._chain.siblings.is_first() and self._is_done_everywhere(erasure):
                 await self._commit_attestation(erasure)
@@ -201,6 +220,11 @@ class Eraser(BlockConsumer):
             _LOG.info("the ledger rejected an erasure attestation: %s", error.code)
         else:
             _LOG.info("attested an erasure")
+
+
+def _names_of(erasure: bytes) -> list[bytes]:
+    """Each replica has its own name for an erasure, so that their changes do not conflict."""
+    return [erasure + bytes([number]) for number in range(REPLICAS_MAX + 1)]
 
 
 def approved_erasures(block: FollowedBlock) -> list[bytes]:

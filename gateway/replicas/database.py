@@ -11,15 +11,19 @@ _NUMBER: Final = "replica"
 
 
 def claim_database(rows: Rows, number: int) -> None:
-    """Reserves a new database for the replica `number`. Raises `InvalidSetting` if another replica
-    has used it. Call it in a write transaction, before the gateway counts its start."""
+    """Reserves a new database for the replica `number`. Raises like `check_database`. Call it in a
+    write transaction, before the gateway counts its start."""
+    check_database(rows, number)
+    if number:
+        cursors.advance(rows, _NUMBER, number)
+
+
+def check_database(rows: Rows, number: int) -> None:
+    """Raises `InvalidSetting` if a replica other than `number` has used the database."""
     owner = cursors.height(rows, _NUMBER)
-    if owner == number:
-        return
-    if owner or has_counted(rows):
+    if owner != number and (owner or has_counted(rows)):
         raise InvalidSetting(
             f"the gateway's database belongs to replica {owner}, but this is replica {number}",
             why="each replica derives its own indexes from its own copy of the chain",
             fix="set gateway.database to an empty database, and never copy a replica's directory",
         )
-    cursors.advance(rows, _NUMBER, number)

@@ -43,6 +43,8 @@ class Entrance:
         self._disqualified = disqualified
         self._token_secret = vault.derive(b"tokens")
         self._expiries = SharedMap(vault.database, "assertion expiries", shared)
+        self.latest_issued_ms = chain.clock.wall_ms()
+        """The time of issue of the latest assertion that this replica may have accepted."""
 
     def exist(self) -> bool:
         """Returns whether the member has other replicas."""
@@ -64,13 +66,23 @@ class Entrance:
         await self._shared.catch_up()
         return is_current
 
-    async def admits_issued(self, ago_s: float) -> bool:
-        """Returns whether no other replica can have accepted an assertion that was issued `ago_s`
-        seconds ago. Only the holder of the fencing token accepts them. Raises like `catch_up`."""
-        issued_s = self._chain.clock.monotonic_s() - ago_s
-        if not await self.catch_up() or not await self._take_fence():
-            return issued_s > self._siblings.deferred_until_s
-        return issued_s > max(self._fence.taken_over_s, self._siblings.cut_off_s)
+    async def admits_issued(self, issued_s: float, now_s: float) -> bool:
+        """Returns whether no other replica can have accepted an assertion that was issued at that
+        Unix time. Only the holder of the fencing token accepts them. Raises like `catch_up`."""
+        siblings = self._siblings
+        monotonic_s = self._chain.clock.monotonic_s() - (now_s - issued_s)
+        is_holder = await self.catch_up() and await self._take_fence()
+        # This comes before any wait, so that a replica that takes over meanwhile learns of it.
+        self.latest_issued_ms = max(self.latest_issued_ms, math.ceil(issued_s * 1_000))
+        if not is_holder:
+            return monotonic_s > siblings.deferred_until_s
+        if monotonic_s > max(self._fence.taken_over_s, siblings.cut_off_s):
+            return True
+        # The assertion is older than the takeover, so only the others know whether they have it.
+        reports = await siblings.reports_since(self._chain.tip().height)
+        if reports is None:
+            return False
+        return all(issued_s * 1_000 > report.latest_issued_ms for report in reports)
 
     async def _take_fence(self) -> bool:
         try:

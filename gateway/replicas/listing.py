@@ -54,6 +54,7 @@ class Listing:
         if self._chain.parameters().rules_version < RULES_VERSION_MIN:
             raise RulesTooOldError
         await self._shared.withdraw_unneeded()  # One that is under way would remove new values.
+        await self._shared.settle_restored()
         builder, key = self._chain.builder(), listing_key(number)
         value = builder.attach(bytes(self._box.encrypt(address.encode(), key)))
         builder.add(GatewayStore(key, self._stored(number), value))

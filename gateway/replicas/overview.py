@@ -61,11 +61,11 @@ class Overview(Collector):
 
     def warnings(self) -> Iterator[NodeWarning]:
         for number in self._siblings.down():
-            remedy = f", or destroy it and run medlock replica remove {number}" if number else ""
+            removal = f"; or destroy it, and run medlock replica remove {number} --destroyed"
             yield NodeWarning(
                 "replica.down",
                 f"replica {number} does not report, so this member attests no erasures",
-                f"start it, or check its link to this node{remedy}",
+                f"start it, or check its link to this node{removal if number else ''}",
             )
         for number in self._siblings.duplicated():
             yield NodeWarning(

@@ -11,7 +11,7 @@ from gateway.core.chain import Chain
 from gateway.core.fence import Fence
 from gateway.core.shared_state import SharedState
 from gateway.core.siblings import REPORT_S
-from gateway.keys.service_keys import ServiceKeys
+from gateway.index.inbox import Inbox
 from gateway.keys.vault import Vault
 from gateway.records.erasure import Eraser
 from gateway.replicas.entrance import Entrance
@@ -38,7 +38,7 @@ class Replicas:
         shared: SharedState,
         fence: Fence,
         eraser: Eraser,
-        service_keys: ServiceKeys,
+        inbox: Inbox,
         works: Callable[[], bool],
         directory: Directory,
         settings_hash: bytes,
@@ -48,15 +48,19 @@ class Replicas:
         self._shared = shared
         self._fence = fence
         self._eraser = eraser
-        self._service_keys = service_keys
+        self._inbox = inbox
         self._works = works
         self._directory = directory
         self._files = {directory.config_path.name: settings_hash}
         self._instance = b""
+        self._has_shared_losses = False
+        self.has_started = asyncio.Event()
+        """Set once the gateway has loaded its unattested erasures, and has noted any loss."""
         self.listing = Listing(chain, shared, vault.derive(b"replicas"))
         self.entrance = Entrance(chain, vault, shared, fence, self._disqualified)
         self.overview = Overview(chain.siblings, self.listing, fence, self._own_report, chain.clock)
         chain.registry.register(self.overview)
+        chain.siblings.may_work = lambda: self.problem() is None
 
     def problem(self) -> Reason | None:
         """Returns why this replica is not ready, provided that its node has all blocks."""
@@ -69,9 +73,8 @@ class Replicas:
     def _disqualified(self) -> Reason | None:
         if self._siblings.is_removed():
             return REPLICA_REMOVED
-        # New keys are generated on replica 0, whose own codes say when it lacks them.
-        lacks_keys = self._siblings.number != 0 and not self._service_keys.has_newest_keys()
-        return KEYS_OUTDATED if lacks_keys or self.listing.has_other_key else None
+        lacks_keys = self._chain.is_outdated_replica() or self.listing.has_other_key
+        return KEYS_OUTDATED if lacks_keys else None
 
     async def run(self) -> None:
         """Runs until canceled. It only waits until the member has had a replica."""
@@ -82,19 +85,26 @@ class Replicas:
             tasks.create_task(self._report())  # It must not wait for the database.
             tasks.create_task(self._hash_files())
             tasks.create_task(self._repeat(self.listing.follow, needs_quorum=False))
-            tasks.create_task(self._repeat(self._shared.flush))
+            tasks.create_task(self._repeat(self._share))
             tasks.create_task(self._repeat(self._shared.withdraw_unneeded))
-            await self._eraser.is_loaded.wait()
+            await self.has_started.wait()
             tasks.create_task(self._repeat(self._eraser.attest_jointly))
 
     async def _until_needed(self) -> None:
-        await self._eraser.is_loaded.wait()
+        await self.has_started.wait()
         if self._eraser.unattested:  # They waited for a replica that has been removed.
             return
         # Starting below the tip covers a replica that was listed while the database was read.
         async for _ in self._chain.heights(self._chain.tip().height - 1):
             if self._siblings.has_stored_values() or self._siblings.number != 0:
                 return
+
+    async def _share(self) -> None:
+        await self._shared.flush()
+        if self.has_started.is_set() and not self._has_shared_losses:
+            # A restored node notes its loss before it has the blocks that list the replicas.
+            await self._shared.change(self._inbox.share_losses)
+            self._has_shared_losses = self._chain.freshness() == "current"
 
     async def _report(self) -> None:
         while True:
@@ -109,13 +119,14 @@ class Replicas:
         reasons = self._chain.reasons()
         return ReplicaReport(
             instance=self._instance,
-            works=self._works() and self._disqualified() is None,
+            works=self._works() and self.problem() is None,
             positions=self._siblings.positions(),
             erased=tuple(sorted(self._eraser.unattested)[:REPORTED_ERASURES_MAX]),
             height=self._chain.tip().height,
             software=self._chain.software,
             problem=reasons[0].code if reasons else None,
             files=self._files,
+            latest_issued_ms=self.entrance.latest_issued_ms,
         )
 
     async def _hash_files(self) -> None:

@@ -26,7 +26,7 @@ def test_a_report_reaches_only_the_replicas_of_its_member() -> None:
             machine.process.backend.on_report(
                 lambda number, _, name=name: heard.append((name, number))
             )
-        report = ReplicaReport(bytes(16), True, {"grants": 1}, (), 1, "0.1.0", None, {})
+        report = ReplicaReport(bytes(16), True, {"grants": 1}, (), 1, "0.1.0", None, {}, 0)
         simulation.machines["a/1"].process.backend.send_report(report)
         simulation.advance(1.0)
         assert sorted(heard) == [("a", 1)]

@@ -22,6 +22,7 @@ from gateway.core.chain import Chain
 from gateway.core.locks import TimedSemaphore
 from gateway.core.retry import run_with_retries
 from gateway.core.shared_map import SharedMap
+from gateway.core.siblings import REPORT_S
 from gateway.core.webhooks import RETRY_S_MAX, DeliveryError, Fault, Terms, Webhooks, check_target
 from gateway.epcis.model.documents import EpcFormat, ResultEvent, instant, query_document
 from gateway.epcis.model.facets import time_ms
@@ -288,13 +289,26 @@ class Subscriptions:
                 await asyncio.sleep(RETRY_S_MAX)
 
     async def _take_over(self, name: bytes) -> None:
-        """Waits until this replica is the one to deliver, and skips what another has delivered."""
-        siblings = self._chain.siblings
-        await siblings.until_first()
-        subscription, sent = self._subscriptions.get(name), siblings.furthest(_duty(name))
-        if subscription is not None and sent > subscription.sent:
-            await self._indexer.wait_until_settled_past(sent - 1)
-            self._subscriptions[name] = await self._after(subscription, sent)
+        """Waits until this replica is the one to deliver, and follows the others' progress."""
+        while True:
+            is_first = self._chain.siblings.is_first()
+            await self._skip_delivered(name)
+            if is_first:
+                return
+            await asyncio.sleep(REPORT_S)
+
+    async def _skip_delivered(self, name: bytes) -> None:
+        subscription = self._subscriptions.get(name)
+        sent = self._chain.siblings.furthest(_duty(name))
+        if subscription is None or sent <= subscription.sent:
+            return
+        await self._indexer.wait_until_settled_past(sent - 1)
+        done = await self._after(subscription, sent)
+        if name in self._subscriptions:
+            self._subscriptions[name] = done
+            # It is saved, because this replica may restart while the other is down.
+            keep = partial(self._storage.update, name, SUBSCRIPTION.encode(done))
+            await run_with_retries(self._chain, keep)
 
     async def _rewind_other_history(self, subscription: Subscription) -> None:
         """Restarts a subscription from its `initialRecordTime` if its last handled event is not on

@@ -216,7 +216,10 @@ def maybe_used(cause: str) -> Problem:
         "auth.issued_before_start",
         f"the assertion {cause}, so it may already have been used",
         field="client_assertion",
-        fix="create a new assertion, with iat if possible; if this persists, check the clock",
+        fix=(
+            "create a new assertion, with the current time as iat; if this persists, check the "
+            "clock, and that sign-ins go to one replica"
+        ),
         headers={"Retry-After": "1"},
         extra={"error": "temporarily_unavailable"},
     )

@@ -118,7 +118,7 @@ async def _check_unused_elsewhere(api: ApiState, others: OtherReplicas, claims: 
     if claims.issued_s is None:
         is_unused = await others.admits_expiring(claims.expires_s)
     else:
-        is_unused = await others.admits_issued(api.clock() - claims.issued_s)
+        is_unused = await others.admits_issued(claims.issued_s, api.clock())
     if not is_unused:
         raise assertions.maybe_used("is from a time when another replica accepted sign-ins")
 

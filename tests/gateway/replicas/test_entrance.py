@@ -159,3 +159,11 @@ async def test_a_replica_without_a_quorum_answers_only_if_no_other_can(member: M
     await cut_off(member, 0, 1)
     served = await second.get(path)
     assert (served.status, served.headers[BEHIND_HEADER]) == (200, "true")
+
+
+async def test_sign_ins_may_alternate_between_running_replicas(sign_in: SignIn) -> None:
+    for turn in range(1, 7):
+        used = sign_in.assertion()
+        await sign_in.member.until_informed()
+        assert await sign_in.outcome(turn % 2, used) == "token"
+    assert await sign_in.outcome(1, used) == MAYBE_USED

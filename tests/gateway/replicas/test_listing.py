@@ -1,14 +1,16 @@
 """Adding and removing replicas, and what keeps one from serving."""
 
+import asyncio
 import shutil
 
 import pytest
 
 from client.wallets.key_replacement import pending_card
+from gateway.index.record_index_follower import LAG_S
 from ledger.schema.identity import KeyRotate, OrganizationRekey
 from node.operator.errors import InvalidSetting
 from tests.gateway.epcis.epcis_client import STORED, EpcisClient
-from tests.gateway.http.harness import Reply
+from tests.gateway.http.harness import Reply, settled
 from tests.gateway.replicas.conftest import Member
 from tests.support.waiting import async_until
 
@@ -104,3 +106,16 @@ async def test_a_file_that_differs_is_named(member: Member, monkeypatch) -> None
 
     await async_until(is_named)
     assert [it.code for it in member.running[0].gateway.warnings()] == ["replica.differs"]
+
+
+async def test_a_replica_indexes_what_was_written_while_it_lacked_the_key(member: Member) -> None:
+    first, second = member.running[0], await member.add()
+    administrator, keys = first.staff["administrator"], first.gateway.service_keys
+    new_key = await keys.prepare_organization_key(administrator.principal)
+    await member.harness.submit(administrator, OrganizationRekey(new_key, 0))
+    await keys.activate_registered_keys()
+    await member.harness.liz()
+    await settled(first)
+    await asyncio.sleep(2 * LAG_S)  # Time for the replica to pass over the records.
+    second.gateway.chain.wallet = first.gateway.chain.wallet
+    assert len((await second.get("/Patient?family=Liz", who="service")).resources) == 1

@@ -5,7 +5,11 @@ from dataclasses import replace
 
 import pytest
 
+from gateway.backup import Backup, restore_entries
+from gateway.core.changes import mark_restored
 from gateway.core.shared_state import NotSharedError
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.epcis.service.supply import QUERIES_NAMESPACE
 from ledger.schema.consortium import STORED_VALUE
 from tests.gateway.epcis.epcis_client import STORED, EpcisClient
 from tests.gateway.hl7v2.feeds import adt, oru, pid, with_keys
@@ -227,3 +231,21 @@ async def test_a_new_replica_does_not_apply_an_old_erasure_to_newer_entries(memb
     await member.add()
     for number in member.running:
         assert await listed(member.ward(number), "content") == ["kept"]
+
+
+async def test_a_restore_brings_back_nothing_that_another_replica_deleted(member: Member) -> None:
+    first, second = member.running[0], await member.add()
+    for name in ("kept", "deleted"):
+        assert (await EpcisClient(first).post("/queries", STORED | {"name": name})).status == 201
+    saved = EncryptedMap(first.gateway.database, QUERIES_NAMESPACE).items()
+    assert (await EpcisClient(second).delete("/queries/deleted")).status == 204
+    await member.settle()
+    restore_entries(first.gateway.database, Backup(0, {}, b"", {QUERIES_NAMESPACE: saved}, {}))
+    await member.stop(0)
+    mark_restored(member.folder(0) / "hospital-a")
+    first = await member.start(0)
+    found = [await EpcisClient(first).get(f"/queries/{name}") for name in ("kept", "deleted")]
+    assert [reply.status for reply in found] == [200, 404]
+
+    (loss,) = await listed(member.ward(1))
+    assert await listed(member.ward(0)) == [loss]

@@ -127,6 +127,8 @@ async def test_each_notification_is_sent_once_whichever_replica_runs(
 
         await notify(1)
         await member.stop(0)
+        await member.stop(1)  # It must not forget how far the other has come.
+        await member.start(1)
         await notify(2)
         await member.start(0)
         await notify(3)
@@ -146,15 +148,21 @@ async def test_two_machines_with_one_number_hold_back_an_attestation(member: Mem
     assert ("hospital-a", None) in patient_queries.attestations(state, erasure)
 
 
-async def test_names_that_were_lost_with_a_replica_open_a_warning(member: Member) -> None:
-    second = await member.add()
+@pytest.mark.parametrize("has_erased", [True, False])
+async def test_only_names_that_were_lost_with_a_replica_open_a_warning(
+    member: Member, *, has_erased: bool
+) -> None:
+    member.harness.a = await member.add()
     await member.stop(0)
-    member.harness.a = second
     liz, _ = await member.harness.liz()
-    await erase(member.harness, liz)
-    await member.stop(1, destroy=True)
+    if not has_erased:
+        await member.stop(1)
+    erasure = await erase(member.harness, liz)
+    if has_erased:
+        await async_until(lambda: member.running[1].gateway.eraser.is_done_somewhere(erasure))
+        await member.stop(1)
     await member.start(0)
-    assert len(await listed(member.ward(0))) == 1
+    assert len(await listed(member.ward(0))) == (0 if has_erased else 1)
 
 
 async def test_writes_that_keep_alternating_are_reported(member: Member) -> None:

@@ -77,6 +77,7 @@ def operator(tmp_path: Path) -> Iterator[Operator]:
 
 def test_the_life_of_a_replica(operator: Operator) -> None:
     own = ("--dir", operator.own)
+    (operator.own / "keys" / "node.keys").copy(operator.own / "keys" / "node.keys.old")
     operator.add_and_install("first")
     keys = {path.name for path in (operator.replica / "keys").iterdir()}
     assert keys == {"gateway.key", "node.keys", "passphrase", "service.wallet"}
@@ -127,5 +128,12 @@ def test_a_replica_and_the_members_own_node_are_not_mixed_up(operator: Operator)
     for command in ("node rotate-key", "node rotate-certificate", "gateway rotate-key"):
         refused = medlock(*command.split(), "--dir", operator.replica, exit_code=2)
         assert "this is replica 1" in refused.err
+    with (operator.replica / "node.toml").open("a") as settings:
+        settings.write('[hl7v2.senders.radiology]\napplication = "RADIOLOGY"\n')
+    assert "radiology" in Directory(operator.replica).load_config({}, {}).config.hl7v2_senders
+    assert operator.codes(operator.replica) == set()
+    operator.network.local.kill(A)
+    (operator.own / "gateway").copy_into(operator.replica)
+    assert "config.invalid_setting" in operator.codes(operator.replica)
     operator.configure({"replica.number": 0})
     assert "has no consensus key" in medlock("run", "--dir", operator.replica, exit_code=3).err
