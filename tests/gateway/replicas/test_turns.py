@@ -126,8 +126,8 @@ async def test_each_notification_is_sent_once_whichever_replica_runs(
             assert len(receiver.received) == count
 
         await notify(1)
-        await member.stop(0)
         await member.stop(1)  # It must not forget how far the other has come.
+        await member.stop(0)
         await member.start(1)
         await notify(2)
         await member.start(0)

@@ -130,6 +130,7 @@ def test_a_replica_and_the_members_own_node_are_not_mixed_up(operator: Operator)
         assert "this is replica 1" in refused.err
     with (operator.replica / "node.toml").open("a") as settings:
         settings.write('[hl7v2.senders.radiology]\napplication = "RADIOLOGY"\n')
+        settings.write('numbers = { HOSP = "urn:example:hospital-a:mrn" }\n')
     assert "radiology" in Directory(operator.replica).load_config({}, {}).config.hl7v2_senders
     assert operator.codes(operator.replica) == set()
     operator.network.local.kill(A)
