@@ -129,6 +129,8 @@ async def test_each_notification_is_sent_once_whichever_replica_runs(
         await member.stop(1)  # It must not forget how far the other has come.
         await member.stop(0)
         await member.start(1)
+        await asyncio.sleep(SILENT_S / 3)
+        assert len(receiver.received) == 1
         await notify(2)
         await member.start(0)
         await notify(3)
