@@ -121,6 +121,9 @@ def _play(
 
 
 def _perform_events(simulation: Simulation, scenario: Scenario, actions: ScenarioActions) -> None:
+    for member, count in scenario.replicas.items():
+        for _ in range(count):
+            simulation.replica(member)
     for name, kind in scenario.byzantine.items():
         if kind == TWINS:
             simulation.twin(name)

@@ -12,6 +12,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final
 
+from chain.peers import REPLICAS_MAX, node_name
 from chain.validators import faults_max
 from simulator.consortium import MEMBERS_MAX, NAMES, PARAMETERS
 from simulator.faults.adversaries import ADVERSARIES
@@ -80,6 +81,17 @@ class Scenario:
     """The rates of random faults to inject instead of scripted `events`."""
     standbys: int = 0
     """The number of members beyond `nodes` that do not start as validators."""
+    replicas: Mapping[str, int] = field(default_factory=dict)
+    """How many replicas these members have."""
+
+
+def replica_names(replicas: Mapping[str, int]) -> set[str]:
+    """Returns the names of the replicas, given how many each member has."""
+    return {
+        node_name(member, number)
+        for member, count in replicas.items()
+        for number in range(1, count + 1)
+    }
 
 
 _NODES: Final = (str, list)
@@ -155,7 +167,7 @@ INVARIANT_NAMES: Final = (
 """The invariants that `expect.violation` can name."""
 _TOP: Final = {
     "title", "seed", "nodes", "standbys", "seconds", "timing", "network", "byzantine",
-    "drift_ppm", "swarm", "event", "expect",
+    "replicas", "drift_ppm", "swarm", "event", "expect",
 }  # fmt: skip
 _EVENT: Final = ("do", "at", "when", "after", "delay_s", "id")
 _PREREQUISITES: Final = {"restore_backup": "back_up", "resume": "pause"}
@@ -168,6 +180,7 @@ _NOT_RATES: Final = {
     "byzantine",
     "disk_failures",
     "loses_quorum",
+    "replicas",
 }
 """The fault profile's fields that a scenario file cannot set as numbers in its `[swarm]` table."""
 RATE_MAX: Final = 100_000
@@ -204,6 +217,7 @@ class _Reader:
         self._nodes = 0
         self._standbys = 0
         self._twins: set[str] = set()
+        self._replicas: dict[str, int] = {}
 
     def fault(self, line: int, cause: str) -> InvalidInput:
         return InvalidInput(f"{self._path}:{line}: {cause}")
@@ -213,6 +227,7 @@ class _Reader:
         self._nodes = self._integer(document, "nodes", 1, MEMBERS_MAX)
         self._standbys = self._integer(document, "standbys", 0, MEMBERS_MAX - self._nodes, 0)
         byzantine = self._byzantine(document.get("byzantine", {}))
+        self._replicas = self._replica_counts(document.get("replicas", {}))
         self._twins = {name for name, kind in byzantine.items() if kind == TWINS}
         seconds = self._seconds(document)
         timing = document.get("timing", {})
@@ -237,7 +252,16 @@ class _Reader:
             self._drift(document.get("drift_ppm", {})),
             swarm,
             self._standbys,
+            self._replicas,
         )
+
+    def _replica_counts(self, table: object) -> dict[str, int]:
+        line = self._line("replicas")
+        if not isinstance(table, dict):
+            raise self.fault(line, "replicas: expected a table of nodes and numbers")
+        for name in table:
+            self._node(name, self._line(name, line))
+        return {name: self._integer(table, name, 1, REPLICAS_MAX) for name in table}
 
     def _byzantine(self, table: object) -> dict[str, str]:
         line = self._line("byzantine")
@@ -300,6 +324,7 @@ class _Reader:
                 line, "a swarm scenario generates its own events; remove all [[event]] tables"
             )
         profile = FaultProfile(self._nodes, byzantine=dict(byzantine), standbys=self._standbys)
+        profile.replicas = self._replicas
         self._check_keys(table, {*swarm_rates(), "disk_failures"}, "swarm")
         for name, value in table.items():
             at, default = self._line(name, line), getattr(profile, name)
@@ -540,8 +565,8 @@ class _Reader:
 
     def _node(self, name: object, line: int, *, role: bool = False) -> None:
         names = NAMES[: self._nodes + self._standbys]
-        twins = {f"{twin}2" for twin in self._twins}
-        if name in names or name in twins or (role and name in ROLES):
+        others = {f"{twin}2" for twin in self._twins} | replica_names(self._replicas)
+        if name in names or name in others or (role and name in ROLES):
             return
         if role and name == SAME:
             raise self.fault(line, "node = 'same' requires `after`")

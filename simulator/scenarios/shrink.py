@@ -15,6 +15,7 @@ from math import ceil
 from pathlib import Path
 from typing import Any, Final
 
+from chain.peers import REPLICAS_MAX
 from simulator.consortium import NAMES
 from simulator.faults.swarm import FaultProfile, draw
 from simulator.run import Outcome, Run, guarded
@@ -26,6 +27,7 @@ from simulator.scenarios.scenario import (
     TIMEOUT_MS_MAX,
     Scenario,
     ScenarioEvent,
+    replica_names,
     swarm_rates,
 )
 
@@ -64,6 +66,7 @@ def scenario_for_seed(seed: int) -> Scenario:
         timeout_ms_max=TIMEOUT_MS_MAX,
         conditions=profile.conditions,
         byzantine=profile.byzantine,
+        replicas=profile.replicas,
         events=(),
         expectations={"quorum_recovery" if profile.loses_quorum else "live": True},
         seed=seed,
@@ -221,6 +224,9 @@ def _with_fewer_members(scenario: Scenario) -> Iterator[Scenario]:
         yield _with_members(scenario, n, scenario.standbys)
     for standbys in range(scenario.standbys):
         yield _with_members(scenario, scenario.nodes, standbys)
+    for member in scenario.replicas:
+        fewer = replace(scenario, replicas=_without_key(scenario.replicas, member))
+        yield _with_members(fewer, scenario.nodes, scenario.standbys)
 
 
 def _with_fewer_faults(scenario: Scenario) -> Iterator[Scenario]:
@@ -283,7 +289,8 @@ def _simplifications(event: ScenarioEvent) -> Iterator[ScenarioEvent]:
 
 def _with_members(scenario: Scenario, n: int, standbys: int) -> Scenario:
     members = NAMES[: n + standbys]
-    names = {*members, *(f"{member}2" for member in members)}
+    replicas = {name: count for name, count in scenario.replicas.items() if name in members}
+    names = {*members, *(f"{member}2" for member in members), *replica_names(replicas)}
     byzantine = {name: kind for name, kind in scenario.byzantine.items() if name in names}
     profile = scenario.swarm
     if profile is not None:
@@ -291,12 +298,14 @@ def _with_members(scenario: Scenario, n: int, standbys: int) -> Scenario:
         profile = replace(
             profile, n=n, standbys=standbys, byzantine=byzantine, disk_failures=failures
         )
+        profile.replicas = replicas
     kept = [_restricted_to(event, names) for event in scenario.events]
     return replace(
         scenario,
         nodes=n,
         standbys=standbys,
         byzantine=byzantine,
+        replicas=replicas,
         drift_ppm={name: ppm for name, ppm in scenario.drift_ppm.items() if name in names},
         events=_without_dangling([event for event in kept if event is not None]),
         swarm=profile,
@@ -307,6 +316,7 @@ def _restricted_to(event: ScenarioEvent, names: set[str]) -> ScenarioEvent | Non
     """Drops nodes outside `names` from `event`. Returns None if the event acts on such a node."""
     arguments = dict(event.arguments)
     members = {*NAMES, *(f"{member}2" for member in NAMES)}
+    members |= replica_names(dict.fromkeys(NAMES, REPLICAS_MAX))
     for name in ("node", "source", "target"):
         value = arguments.get(name)
         if isinstance(value, str) and value in members - names:

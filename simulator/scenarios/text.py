@@ -42,6 +42,7 @@ def to_toml(scenario: Scenario, comment: str = "") -> str:
         _non_default(scenario.conditions, _IDEAL, [field.name for field in fields(_IDEAL)]),
     )
     lines += _table("byzantine", scenario.byzantine)
+    lines += _table("replicas", scenario.replicas)
     lines += _table("drift_ppm", scenario.drift_ppm)
     if scenario.swarm is not None:
         profile = _non_default(scenario.swarm, _IDLE, swarm_rates())
@@ -61,7 +62,10 @@ def _non_default(settings: object, default: object, names: list[str]) -> dict[st
 def _table(name: str, values: Mapping[str, Any]) -> list[str]:
     if not values:
         return []
-    return ["", f"[{name}]", *(f"{key} = {_value(value)}" for key, value in values.items())]
+    # TOML needs quotes around a replica's name.
+    keys = (_value(key) if "/" in key else key for key in values)
+    pairs = zip(keys, map(_value, values.values()), strict=True)
+    return ["", f"[{name}]", *(f"{key} = {value}" for key, value in pairs)]
 
 
 def _event(event: ScenarioEvent) -> list[str]:

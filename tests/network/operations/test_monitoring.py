@@ -125,6 +125,7 @@ def test_prometheus_with_the_guides_configuration_finds_every_series(
         sample = ROOT / "configs" / "samples" / "patient" / "patient.json"
         medlock("record", "put", sample, "--dir", node.path)
         named = set(SERIES.findall(ALERTS.read_text() + DASHBOARD.read_text() + GUIDE))
+        named.remove("medlock_replica_ready")  # This member has no replicas.
         assert len(named) > 20
         until(lambda: query(url, "medlock_last_block_timestamp_seconds and medlock_height_blocks"))
         until(lambda: query(url, "medlock_transactions_committed_total"))

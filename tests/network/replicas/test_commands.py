@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.request import Request, urlopen
 
 import pytest
 
@@ -63,6 +64,12 @@ class Operator:
         listed = medlock("replica", "list", "--json", "--dir", self.own).document
         return [replica["state"] for replica in listed["replicas"]]
 
+    def metrics(self) -> bytes:
+        local = self.network.local
+        headers = {"Authorization": f"Bearer {local.token(A)}"}
+        with urlopen(Request(f"{local.node(A).api_url}/metrics", headers=headers)) as response:
+            return response.read()
+
     def codes(self, path: Path) -> set[str]:
         found = medlock("doctor", "--json", "--dir", path, exit_code=1).document["findings"]
         return {finding["code"] for finding in found} - {"config.development"}
@@ -85,6 +92,7 @@ def test_the_life_of_a_replica(operator: Operator) -> None:
     with operator.running():
         until(lambda: operator.states() == ["ready", "ready"])
         assert operator.codes(operator.own) == operator.codes(operator.replica) == set()
+        until(lambda: b'medlock_replica_ready{replica="1"} 1.0' in operator.metrics())
         assert b"gateway.restored" not in medlock("inbox", "list", "--dir", operator.replica).out
         assert (
             "replica.running"

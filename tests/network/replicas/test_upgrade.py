@@ -54,7 +54,7 @@ def upgrade(network: Testnet) -> None:
     early = network.testnet("up", "--detach", "--replicas", f"{A}=1", exit_code=1)
     assert "replica.rules_too_old" in early.err
     proposal = medlock("consortium", "rules", "activate", 3, "--after", 0, "--json", *own).document
-    for name in NODES:
+    for name in (*NODES, "pharmacy"):
         vote = ("proposal", "vote", proposal["proposal"], "for")
         voted = network.run("consortium", *vote, "--as", f"{name}-administrator", "--json")
     assert voted.document["status"] != "open"
