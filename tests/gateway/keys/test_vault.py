@@ -53,9 +53,9 @@ def test_data_survives_a_restart(engine: str, tmp_path: Path) -> None:
         vault.store_write_keys(key_of(), key_of(epoch=1), key_of(BERT))
         store_patient(vault, "a|1")
     with closing(Vault(new_database(engine, tmp_path), OURS)) as again:
-        assert again.category_key(key_of(epoch=1).name) == key_of(epoch=1)
-        assert again.category_key(key_of(epoch=2).name) is None
-        assert again.category_key(key_of(author=OTHERS).name) is None
+        assert stored_key(again, key_of(epoch=1).name) == key_of(epoch=1)
+        assert stored_key(again, key_of(epoch=2).name) is None
+        assert stored_key(again, key_of(author=OTHERS).name) is None
         assert numbered(again, "a|1") == [ANNA]
 
 
