@@ -208,7 +208,7 @@ class ReplicaReport(Record, frozen=True):
     `instance` is a random ID that changes on restart, and `works` says that the sender can do
     duties. `positions` has how far each duty has come. `erased` lists the erasures that the sender
     has carried out, and that its member has yet to attest. `problem` is the code of the first
-    reason that the sender is not ready, and `files` has hashes of its operator's files, by name.
+    reason that the sender is not ready, and `files` has a hex hash of each operator's file.
     `latest_issued_ms` is the latest `iat` of any sign-in assertion that it may have accepted.
     """
 
@@ -219,7 +219,7 @@ class ReplicaReport(Record, frozen=True):
     height: Height
     software: VersionName
     problem: _Name | None
-    files: Annotated[dict[_Name, Annotated[bytes, Meta(max_length=32)]], Meta(max_length=16)]
+    files: Annotated[dict[_Name, _Name], Meta(max_length=16)]
     latest_issued_ms: Unsigned
 
 

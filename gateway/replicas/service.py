@@ -41,7 +41,7 @@ class Replicas:
         inbox: Inbox,
         works: Callable[[], bool],
         directory: Directory,
-        settings_hash: bytes,
+        settings_hash: str,
     ) -> None:
         self._chain = chain
         self._siblings = chain.siblings

@@ -18,7 +18,7 @@ _COMMON: Final = (
 _OWN: Final = ("gateway.database", "gateway.patient_wallets")
 
 
-def hash_settings(directory: Directory, config: NodeConfig) -> bytes:
+def hash_settings(directory: Directory, config: NodeConfig) -> str:
     """Returns a hash of the common settings in `config`, and of the files that they name."""
     values: dict[str, object] = {}
     for name, setting in SETTINGS.items():
@@ -28,10 +28,10 @@ def hash_settings(directory: Directory, config: NodeConfig) -> bytes:
     senders = sorted(config.hl7v2_senders.items())
     certificates = [sender.certificate for _, sender in senders if sender.certificate]
     values["certificates"] = _hash_files(directory.path / name for name in certificates)
-    return sha256(msgspec.json.encode(values, order="deterministic")).digest()
+    return sha256(msgspec.json.encode(values, order="deterministic")).hexdigest()
 
 
-def hash_live_files(directory: Directory) -> dict[str, bytes]:
+def hash_live_files(directory: Directory) -> dict[str, str]:
     """Returns a hash for each of the files that a running node reloads, by name. Blocking."""
     return {
         directory.staff_path.name: _hash_files([directory.staff_path]),
@@ -40,7 +40,7 @@ def hash_live_files(directory: Directory) -> dict[str, bytes]:
     }
 
 
-def _hash_files(paths: Iterable[Path]) -> bytes:
+def _hash_files(paths: Iterable[Path]) -> str:
     total = sha256()
     for path in paths:
         try:
@@ -48,4 +48,4 @@ def _hash_files(paths: Iterable[Path]) -> bytes:
         except OSError:  # The node treats such a file as empty too, and reports it elsewhere.
             content = b""
         total.update(sha256(content).digest())
-    return total.digest()
+    return total.hexdigest()

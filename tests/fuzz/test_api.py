@@ -71,8 +71,8 @@ ELSEWHERE: Final = {
     *("beginSignIn", "finishSignIn", "renewLease", "signOut"),
     # These need a listed app; see the gateway's tests of patients' apps.
     *("authorizeApp", "authorizeAppByForm", "getAppRequest", "approveApp"),
-    # These need an administrator; see the gateway's key replacement tests.
-    *("prepareServiceKeys", "prepareOrganizationKey"),
+    # These need an administrator; see the gateway's tests of key replacement and of replicas.
+    *("prepareServiceKeys", "prepareOrganizationKey", "addReplica", "removeReplica"),
     # These need a second device; see the API's co-signing tests.
     *("openCosigning", "getCosigning", "cancelCosigning"),
     *("postCosigningCard", "postCosigningDraft", "postCosigningSignature"),

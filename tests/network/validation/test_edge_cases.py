@@ -90,6 +90,7 @@ LISTS = (
     "requests",
 )
 RACE_CODES = {
+    "gateway.store_changed",
     "access.local_log_broken",
     "gateway.fenced",
     "key.granted_already",
