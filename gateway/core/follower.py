@@ -205,6 +205,14 @@ class Follower:
         """Returns the last block height that each consumer has processed, by consumer name."""
         return {state.consumer.name: state.seen for state in self._states}
 
+    def height(self, name: str) -> int:
+        """Returns the last block height that the consumer `name` has processed, or 0 if this
+        follower has no such consumer."""
+        for state in self._states:
+            if state.consumer.name == name:
+                return state.seen
+        return 0
+
     def _duty_heights(self) -> dict[str, int]:
         return {name: height for name, height in self.heights().items() if name in self._duties}
 

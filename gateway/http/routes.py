@@ -30,44 +30,42 @@ from node.api.server.calls import Call
 from node.api.server.routing import Route
 
 
-def _await_index(route: Route) -> Route:
-    """Returns a copy of `route` that first waits until the record index can serve patients. Public
-    routes, reads by ID and questions to other hospitals do not wait. A GET request starts over if
-    it needs more of an index that is being rebuilt. Writes do that themselves."""
-    if route.path.endswith("$match") or (route.access is not None and route.access.public):
+def _await_indexes(route: Route) -> Route:
+    """Returns a copy of `route` that first waits for the indexes, unless it is public.
+
+    A FHIR route waits until the record index can serve patients, except for reads by ID and
+    questions to other hospitals. Its GET request starts over if it needs more of an index that is
+    being rebuilt. Writes do that themselves.
+    """
+    if route.access is not None and route.access.public:
         return route
+    uses_records = route.interface == "fhir" and not route.path.endswith("$match")
     is_read = route.method == "GET" and route.path.endswith(("{id}", "{version}"))
 
     async def respond(call: Call) -> web.StreamResponse:
-        if not is_read:
-            await call.request.app[RESOURCES].index_status.wait_until_complete(by_patient=True)
-        if route.method == "GET":
+        app = call.request.app
+        if app[CHAIN].siblings.others():
+            await _await_other_replicas(route, app)
+        if uses_records and not is_read:
+            await app[RESOURCES].index_status.wait_until_complete(by_patient=True)
+        if uses_records and route.method == "GET":
             return await indexing_on_demand(partial(route.respond, call))
         return await route.respond(call)
 
     return replace(route, respond=respond)
 
 
-def _await_other_replicas(route: Route) -> Route:
-    """Returns a copy of `route` that first waits until the indexes have the writes of the member's
-    other replicas. The node has already fetched their blocks."""
-    if route.access is not None and route.access.public:
-        return route
-
-    async def respond(call: Call) -> web.StreamResponse:
-        app = call.request.app
-        if app[CHAIN].siblings.others():
-            if route.interface != "epcis":
-                await app[RESOURCES].index_status.wait_until_current(by_patient=True)
-            if route.interface != "fhir":
-                await app[EVENT_INDEX_STATUS].wait_until_current()
-        return await route.respond(call)
-
-    return replace(route, respond=respond)
+async def _await_other_replicas(route: Route, app: web.Application) -> None:
+    """Waits until the indexes of `route` have the writes of the member's other replicas. The node
+    has already fetched their blocks."""
+    if route.interface != "epcis":
+        await app[RESOURCES].index_status.wait_until_current(by_patient=True)
+    if route.interface != "fhir":
+        await app[EVENT_INDEX_STATUS].wait_until_current()
 
 
 _DATA_ROUTES: Final = (
-    *(_await_index(route) for route in FHIR_ROUTES),
+    *FHIR_ROUTES,
     *EPCIS_ROUTES,
     *PATIENT_ROUTES,
     *MESSAGE_ROUTES,
@@ -82,6 +80,6 @@ _DATA_ROUTES: Final = (
     *ACCESS_ROUTES,
     *LOOKUP_ROUTES,
 )
-GATEWAY_ROUTES: Final = (*map(_await_other_replicas, _DATA_ROUTES), *REPLICA_ROUTES)
+GATEWAY_ROUTES: Final = (*map(_await_indexes, _DATA_ROUTES), *REPLICA_ROUTES)
 ERROR_FORMATS: Final = {context.BASE: errors.respond, epcis_context.BASE: epcis_errors.respond}
 """The function that formats the errors below each base path."""

@@ -60,6 +60,8 @@ class Overview(Collector):
         return statuses
 
     def warnings(self) -> Iterator[NodeWarning]:
+        if not self._siblings.others():
+            return
         for number in self._siblings.down():
             removal = f"; or destroy it, and run medlock replica remove {number} --destroyed"
             yield NodeWarning(
