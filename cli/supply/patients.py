@@ -58,7 +58,7 @@ _STEPS: Final = {
     "removing": "removed",
 }
 GAPS: Final = {
-    "behind": "this node is cut off, or has yet to capture or judge some events; try again later",
+    "behind": "a node or replica is cut off, or has yet to capture or judge some events; try later",
     "changed": "the matching records changed during the search; try again",
     "events": "your dispensing events were not read in full ({cause}); try again",
     "handover": "a former member's keys are unavailable, so its events were not read; search its "

@@ -28,7 +28,7 @@ class GoodsPage[T](Page[T], frozen=True):
 
 class RecallPage[T](GoodsPage[T], frozen=True):
     """One page of recalls, patients or customers. `gaps` has `behind` if some may be missing,
-    because this node may lack blocks or still has queued capture jobs of the organization. A list
+    because this node may lack blocks or the organization may have queued capture jobs. A list
     of matched patients has `inherited` if a former member that the organization took over may have
     dispensed the goods. A list of customers has `rejected` if a job was dropped, or an outside sale
     was invalid."""

@@ -36,9 +36,11 @@ from gateway.records.writing import RecordWriter
 from ledger.schema.goods import EventEntry
 from limits.usage import Usage
 from node.backend import Busy
+from p2p.wire import ReplicaReport
 
 QUERIES_NAMESPACE: Final = "queries"
 SUBSCRIPTIONS_NAMESPACE: Final = "subscriptions"
+_QUEUED_JOBS: Final = "queued capture jobs"
 _TOKENS_KEY: Final = b"epcis tokens"
 
 
@@ -154,15 +156,27 @@ class Supply:
                 await self.load()
             except Busy:
                 await asyncio.sleep(RETRY_S_MAX)
-        with self._chain.siblings.reporting(self.subscriptions.positions):
+        with self._chain.siblings.reporting(self._positions):
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self.indexer.run(), name="awaited events")
                 tasks.create_task(self.captures.run(), name="capture jobs")
                 tasks.create_task(self.subscriptions.run(), name="subscriptions")
                 tasks.create_task(self._follow_database(), name="shared queries")
 
+    def _positions(self) -> dict[str, int]:
+        return self.subscriptions.positions() | {_QUEUED_JOBS: len(self.captures.queued)}
+
     def is_capturing(self, member: str) -> bool:
-        return member == self._chain.member and (not self._loaded or bool(self.captures.queued))
+        """Returns whether `member` may have accepted events that are not on the chain yet."""
+        if member != self._chain.member:
+            return False
+        if not self._loaded or self.captures.queued:
+            return True
+        # A job is known only to the replica that accepted it, and a silent one may have some.
+        siblings = self._chain.siblings
+        reports = siblings.running()
+        is_one_silent = reports.keys() != siblings.others()
+        return is_one_silent or any(_has_queued_jobs(report) for report in reports.values())
 
     def usage(self) -> Iterator[Usage]:
         for table in (self.captures, self.queries, self.subscriptions):
@@ -187,3 +201,7 @@ class Supply:
             return bool(compare(event, document, entry, key, parties, hidden).differs)
         except InvalidMessage, ValueError:
             return True
+
+
+def _has_queued_jobs(report: ReplicaReport) -> bool:
+    return report.positions.get(_QUEUED_JOBS, 0) > 0

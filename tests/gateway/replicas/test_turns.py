@@ -6,7 +6,7 @@ import pytest
 
 from gateway.core.siblings import SILENT_S
 from ledger.access import patient_queries
-from tests.gateway.epcis.epcis_client import STORED, EpcisClient, receiving, stored
+from tests.gateway.epcis.epcis_client import STORED, EpcisClient, document, receiving, stored
 from tests.gateway.hl7v2.feeds import adt, pid
 from tests.gateway.hl7v2.inbox_calls import listed
 from tests.gateway.http.harness import observation, patient
@@ -173,3 +173,19 @@ async def test_writes_that_keep_alternating_are_reported(member: Member) -> None
         assert warnings(member, 0) == [] or number > 8
         await member.running[number % 2].gateway.fence.take()
     assert warnings(member, 0) == ["replica.contended"]
+
+
+@pytest.mark.parametrize("cause", ["queued", "down"])
+async def test_a_recall_warns_of_events_that_may_wait_at_another_replica(
+    member: Member, cause: str
+) -> None:
+    first, second = member.running[0], await member.add()
+    supply = second.gateway.supply
+    assert not supply.is_capturing("hospital-a")
+    if cause == "down":
+        await member.stop(0)
+    else:
+        member.harness.solo.is_ready = False
+        assert (await EpcisClient(first).post("/capture", document(stored(1)))).status == 202
+    await async_until(lambda: supply.is_capturing("hospital-a"))
+    assert not supply.is_capturing("hospital-b")
