@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from chain.block import Header
 from chain.certificate import Certificate
 from chain.codec import Codec, Record
-from chain.document import from_document
+from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis, Parameters
 from chain.keys import SigningKey
@@ -39,7 +39,7 @@ from chain.types import Hash
 from client import endpoints
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import CategoryName
-from client.endpoints import Endpoint, Listing
+from client.endpoints import Endpoint, Listing, Operation
 from client.errors import ApiError, CommitRejected, OutcomeUnknown, Tampered, UsageError
 from client.genesis_file import MemberList
 from client.models.blocks import TransactionStatus
@@ -152,13 +152,17 @@ class Client:
         query. None values are omitted, and a name loses its trailing underscore (`from_`).
         """
         url = _url_of(endpoint, path)
-        given = {
-            name.rstrip("_"): _text(argument)
-            for name, argument in query.items()
-            if argument is not None
-        }
-        request = Request("GET", url, given, has_proof=endpoint.has_proof)
+        request = Request("GET", url, _query_of(query), has_proof=endpoint.has_proof)
         return decode(endpoint.response, (await self._transport.call(request)).document())
+
+    async def post[B, R](
+        self, operation: Operation[B, R], body: B, *path: Argument, **query: Argument | None
+    ) -> R:
+        """Posts `body` to `operation`, one of `client.endpoints`, and returns the decoded response.
+        The other arguments work as in `get`."""
+        url = _url_of(operation, path)
+        response = await self.post_json(url, to_document(body), _query_of(query))
+        return decode(operation.response, response)
 
     async def find(self, endpoint: Endpoint[T], *path: Argument) -> T | None:
         """Works like `get`, but returns None for an entry that the node does not know, even if the
@@ -635,7 +639,15 @@ class Client:
         await self._transport.call(Request("PUT", path, body=body, headers=headers))
 
 
-def _url_of(endpoint: Endpoint[Any], path: Sequence[Argument]) -> str:
+def _query_of(arguments: Mapping[str, Argument | None]) -> dict[str, str]:
+    return {
+        name.rstrip("_"): _text(argument)
+        for name, argument in arguments.items()
+        if argument is not None
+    }
+
+
+def _url_of(endpoint: Endpoint[Any] | Operation[Any, Any], path: Sequence[Argument]) -> str:
     template = re.sub(r"\{\w+\}", "{}", endpoint.path)
     return template.format(*(quote(_text(part), safe="") for part in path))
 

@@ -11,15 +11,16 @@ import time
 from collections.abc import Callable
 from hashlib import sha256
 from textwrap import wrap
+from types import NoneType
 from typing import Final, Literal, TypeAlias, TypeVar
 
 from chain.codec import Record
-from chain.document import to_document
 from chain.genesis import GenesisPrincipal
 from chain.transaction import BODY, Transaction, approval_payload
 from chain.types import Hash, Milliseconds, Nonce, PrincipalId, Signature
 from client import endpoints
-from client.api import Client, decode
+from client.api import Client
+from client.endpoints import Endpoint, Operation
 from client.errors import ApiError
 from client.verifier import verify_time
 from ledger.actions import ACTION
@@ -99,6 +100,15 @@ class KeyChangeOutcome(Record, frozen=True):
     effective_ms: Milliseconds | None
 
 
+_SESSION_PATH: Final = PATH + "/{code}"
+INVITE: Final = Operation(PATH, Invitation, Cosigning)
+SESSION: Final = Endpoint(_SESSION_PATH, Cosigning)
+ADD_CARD: Final = Operation(f"{_SESSION_PATH}/card", GenesisPrincipal, Cosigning)
+ADD_DRAFT: Final = Operation(f"{_SESSION_PATH}/draft", Draft, Cosigning)
+ADD_SIGNATURE: Final = Operation(f"{_SESSION_PATH}/signature", Cosignature, Cosigning)
+CANCEL: Final = Operation(f"{_SESSION_PATH}/cancel", NoneType, Cosigning)
+
+
 def fingerprint(card: GenesisPrincipal) -> str:
     """Returns a 16-character fingerprint that two people compare to verify the public keys on a
     card."""
@@ -134,10 +144,9 @@ class CosigningApi:
     def __init__(self, api: Client, code: bytes) -> None:
         self._api = api
         self._code = code
-        self._path = f"{PATH}/{code.hex()}"
 
     async def read(self) -> Cosigning:
-        return decode(Cosigning, await self._api.get_json(self._path))
+        return await self._api.get(SESSION, self._code)
 
     async def block_ms(self, genesis_hash: bytes) -> int:
         """Returns the proven block time of the network `genesis_hash`, or raises `NotVerified`."""
@@ -153,16 +162,16 @@ class CosigningApi:
             await asyncio.sleep(POLL_S)
         raise ApiError("api.timeout", "the other device did not respond in time", "start again")
 
-    async def post(self, step: Literal["card", "draft", "signature"], document: Record) -> None:
+    async def post[B](self, step: Operation[B, Cosigning], body: B) -> None:
         """Sends this device's next step to the co-signing session: its public keys, a draft
         transaction or a signature."""
-        await self._api.post_json(f"{self._path}/{step}", to_document(document))
+        await self._api.post(step, body, self._code)
 
     async def cancel(self) -> None:
         """Cancels the co-signing session for both devices."""
-        await self._api.post_json(f"{self._path}/cancel")
+        await self._api.post(CANCEL, None, self._code)
 
 
 async def invite(api: Client, invitation: Invitation) -> Cosigning:
     """Opens and returns a co-signing session for a transaction that the caller will send."""
-    return decode(Cosigning, await api.post_json(PATH, to_document(invitation)))
+    return await api.post(INVITE, invitation)

@@ -1,22 +1,26 @@
 """The typed endpoints of a node's HTTP API.
 
-Each endpoint's path and response type are declared once, here. The server attaches a handler and
-an access rule in `node.api.routes`, the OpenAPI document is generated from those routes, and
-`Client.get` and `Client.items` decode the same types.
+Each endpoint's path and types are declared once, here. The server attaches a handler and an
+access rule in `node.api.routes`, the OpenAPI document is generated from those routes, and
+`Client.get`, `Client.items` and `Client.post` use the same types.
 """
 
+from types import NoneType
 from typing import Any, Final, TypeVar
 
-from chain.genesis import Genesis
+from chain.genesis import Genesis, GenesisPrincipal
 from chain.history import HistoryProof
+from chain.keys import EncryptionKey
 from client.models import (
     blocks,
     consortium,
     discovery,
     findings,
+    gateway,
     node,
     patients,
     recalls,
+    repairs,
     stock,
     supply,
     supply_alerts,
@@ -52,6 +56,16 @@ class Listing(Endpoint[Page[T]]):
     def __init__(self, path: str, item: type[T], page: Any = Page) -> None:
         super().__init__(path, page[item])
         self.item = item
+
+
+class Operation[B, R]:
+    """A path, the type of the `body` that is posted to it, and the type of its `response`. The
+    body is `NoneType` if the operation takes none."""
+
+    def __init__(self, path: str, body: type[B], response: type[R]) -> None:
+        self.path = path
+        self.body = body
+        self.response = response
 
 
 # Transactions, blocks and state
@@ -157,6 +171,34 @@ COSIGNING_TIME: Final = Endpoint("/v1/cosignings/{code}/time", node.TimeProof, h
 READINESS: Final = Endpoint("/v1/readiness", node.ReadinessStatements)
 EVIDENCE: Final = Endpoint("/v1/evidence", node.EvidenceList)
 STATUS: Final = Endpoint("/v1/status", node.NodeStatus)
+STATUS_AS_SENT: Final = Endpoint(STATUS.path, dict[str, Any])
+"""The status of a node of any release, with whichever fields that has."""
 ACTIVITY: Final = Endpoint("/v1/activity", node.Activity)
 REPLICAS: Final = Endpoint("/v1/replicas", node.ReplicaList)
 PEERS: Final = Endpoint("/v1/peers", node.PeerList)
+CONSENSUS: Final = Endpoint("/v1/consensus", dict[str, Any])
+ADD_REPLICA: Final = Operation(REPLICAS.path, node.NewReplica, node.ReplicaList)
+REMOVE_REPLICA: Final = Operation("/v1/replicas/remove", node.RemovedReplica, node.ReplicaList)
+ADVANCE_CLOCK: Final = Operation("/v1/dev/clock", node.AdvanceClock, node.AdvanceClock)
+
+# A gateway's patients
+_OWN_PATIENTS: Final = "/v1/gateway/patients"
+DUPLICATES: Final = Endpoint(f"{_OWN_PATIENTS}/duplicates", repairs.Duplicates)
+MERGE: Final = Operation(f"{_OWN_PATIENTS}/merge", repairs.Merge, repairs.ProposedMerge)
+JOIN: Final = Operation(f"{_OWN_PATIENTS}/join", repairs.Merge, repairs.ProposedMerge)
+SEPARATE: Final = Operation(
+    f"{_OWN_PATIENTS}/separate", repairs.Separate, repairs.ProposedSeparation
+)
+DOUBTFUL: Final = Endpoint(_OWN_PATIENTS + "/{patient}/doubtful/{other}", repairs.DoubtfulRecords)
+MESSAGES: Final = Endpoint(_OWN_PATIENTS + "/{owner}/messages", gateway.StoredMessages)
+REMAP: Final = Operation(_OWN_PATIENTS + "/{owner}/remap", NoneType, gateway.Remapped)
+APPROVE_APP: Final = Operation(
+    "/v1/app-requests/{request}/approval", gateway.ApproveApp, gateway.ApprovedApp
+)
+
+# A gateway's upkeep
+GATEWAY_KEYS: Final = Endpoint("/v1/gateway/keys", gateway.KeysDocument)
+NEW_SERVICE_KEYS: Final = Operation("/v1/gateway/keys/service", NoneType, GenesisPrincipal)
+NEW_ORGANIZATION_KEY: Final = Operation("/v1/gateway/keys/organization", NoneType, EncryptionKey)
+STAFF_NAMES: Final = Endpoint("/v1/gateway/staff-names", gateway.StaffNameList)
+REINDEX: Final = Operation("/v1/gateway/reindex", NoneType, dict[str, Any])

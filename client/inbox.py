@@ -1,9 +1,10 @@
 """The endpoints of the inbox, which lists the writes that were not stored or need a check."""
 
+from types import NoneType
 from typing import Final, Literal
 
 from chain.types import Milliseconds, PrincipalId
-from client.endpoints import Endpoint, Listing
+from client.endpoints import Endpoint, Listing, Operation
 from client.redacted import Redacted
 from client.supply.recall_records import MessageId
 
@@ -95,5 +96,5 @@ class Dismissal(Redacted, frozen=True):
 
 INBOX: Final = Listing("/v1/rejected-messages", InboxEntry)
 INBOX_ENTRY: Final = Endpoint("/v1/rejected-messages/{id}", OpenedEntry)
-DISMISS_PATH: Final = "/v1/rejected-messages/{id}/dismiss"
-RETRY_PATH: Final = "/v1/rejected-messages/{id}/retry"
+DISMISS_ENTRY: Final = Operation("/v1/rejected-messages/{id}/dismiss", NoneType, Dismissal)
+RETRY_ENTRY: Final = Operation("/v1/rejected-messages/{id}/retry", Retry, Retried)

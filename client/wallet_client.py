@@ -15,7 +15,6 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from chain.document import to_document
 from chain.errors import InvalidMessage, Kind
 from chain.genesis import Genesis
 from chain.lineage import Checkpoint
@@ -23,7 +22,7 @@ from chain.ownership import owned
 from chain.receipt import Verified
 from client import endpoints
 from client.answers import add_answer, consenting_id
-from client.api import Client, Submitted, decode, http_session
+from client.api import Client, Submitted, http_session
 from client.builder import Network, Provision, TransactionBuilder
 from client.bundle import read_entries
 from client.categories import GENERAL, category_tag, find_category
@@ -35,10 +34,10 @@ from client.fhir_writing import Destination, Written, WrittenRecord, put_bundle,
 from client.finding import Found, find_patient
 from client.genesis_file import load_genesis
 from client.inbox import (
-    DISMISS_PATH,
+    DISMISS_ENTRY,
     INBOX,
     INBOX_ENTRY,
-    RETRY_PATH,
+    RETRY_ENTRY,
     InboxEntry,
     OpenedEntry,
     Retried,
@@ -389,13 +388,12 @@ class WalletClient(Client):
         """
         _check_entry(entry)
         _check_patient(patient)
-        path = RETRY_PATH.format(id=entry.hex())
-        return decode(Retried, await self.post_json(path, to_document(Retry(patient))))
+        return await self.post(RETRY_ENTRY, Retry(patient), entry)
 
     async def dismiss_inbox_entry(self, entry: bytes) -> None:
         """Removes an entry from the inbox, so that searches and recalls no longer warn of it."""
         _check_entry(entry)
-        await self.post_json(DISMISS_PATH.format(id=entry.hex()))
+        await self.post(DISMISS_ENTRY, None, entry)
 
     async def _write_own(self, raw: bytes, patient: bytes, category: str, write: Write) -> Written:
         """Stores records that the patient wrote, under the patient's own category key. Their IDs

@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 import tzlocal
 from aiohttp import web
 
+from client.models.gateway import Remapped
 from client.proxy import Proxy
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.fhir.categories import CategoryRules
@@ -24,7 +25,6 @@ from gateway.hl7v2.mllp import MllpServer
 from gateway.hl7v2.remapping import remap
 from gateway.http import app_keys
 from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
-from gateway.records.sources import Remapped
 from gateway.replicas.settings import hash_settings
 from gateway.repository.recalls.patients import recall_alerts, sales_gaps
 from gateway.signin.oidc.provider import OidcSettings

@@ -1,17 +1,17 @@
 """Moves a test network's clocks forward."""
 
 import asyncio
-import json
 import math
 from datetime import timedelta
 from typing import Final
 
 from chain.types import DAY_MS
 from chain.validators import quorum
+from client import endpoints
 from client.api import Client
 from client.errors import ApiError
-from client.transport import Request
-from node.operator.advanced_time import ADVANCED_MS_MAX, read_advanced_ms
+from client.models.node import ADVANCED_MS_MAX, AdvanceClock
+from node.operator.advanced_time import read_advanced_ms
 from node.operator.errors import (
     InvalidArgument,
     NetworkNotReady,
@@ -69,8 +69,8 @@ async def _check_node(testnet: Testnet, name: str) -> None:
         )
     async with operating(testnet, name, TIMEOUT_S) as transport:
         client = Client(transport)
-        is_development = (await client.get_json("/v1/network"))["development"]
-        peers = (await client.get_json("/v1/peers"))["peers"]
+        is_development = (await client.get(endpoints.NETWORK)).development
+        peers = (await client.get(endpoints.PEERS))["peers"]
     if not is_development:
         raise NotADevelopmentNode(
             f"{name} is not in development mode", why="only a test network's clocks can be moved"
@@ -86,11 +86,9 @@ async def _check_node(testnet: Testnet, name: str) -> None:
 
 
 async def _post(testnet: Testnet, name: str, total_ms: int, *, commit: bool) -> None:
-    body = json.dumps({"advanced_ms": total_ms, "commit": commit}).encode()
-    request = Request("POST", "/v1/dev/clock", {}, body, {"Content-Type": "application/json"})
     try:
         async with operating(testnet, name, TIMEOUT_S) as transport:
-            await transport.call(request)
+            await Client(transport).post(endpoints.ADVANCE_CLOCK, AdvanceClock(total_ms, commit))
     except ApiError as error:
         raise NetworkNotReady(
             f"{name} did not confirm the new time: {error.cause}",

@@ -8,6 +8,7 @@ from chain.peers import REPLICAS_MAX, node_name
 from client import endpoints
 from client.api import Client
 from client.files import write_atomically
+from client.models.node import NewReplica
 from node.operator.advanced_time import advanced_path, read_advanced_ms
 from node.operator.config import read_settings
 from node.operator.errors import InvalidArgument, UnknownNode
@@ -54,8 +55,7 @@ async def _add(testnet: Testnet, own: TestnetNode, number: int) -> Testnet:
     )
     administrator = testnet.load_wallet(own.org + ADMINISTRATOR)
     async with operating(testnet, own.name, READY_S, administrator) as transport:
-        new = {"number": number, "address": node.p2p}
-        await Client(transport).post_json(endpoints.REPLICAS.path, new)
+        await Client(transport).post(endpoints.ADD_REPLICA, NewReplica(number, node.p2p))
     testnet = replace(testnet, nodes=(*testnet.nodes, node))
     source, target = testnet.directory(own.name), testnet.directory(node.name)
     config, now_ms = source.load_config({}, {}).config, time.time_ns() // 1_000_000

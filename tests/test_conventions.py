@@ -40,3 +40,9 @@ def test_runbooks_are_played_with_certificates() -> None:
 
 def test_no_test_module_is_imported() -> None:
     assert not matching_tests(TEST_IMPORT), "move the shared code into a helper module"
+
+
+def test_commands_call_declared_endpoints() -> None:
+    paths = sorted((ROOT / "cli").rglob("*.py"))
+    spelled = [path.name for path in paths if '"/v1/' in path.read_text("utf-8")]
+    assert not spelled, "declare the route in client.endpoints instead"

@@ -8,6 +8,7 @@ from cli.node.status import rules_summary
 from cli.options import timestamp
 from cli.output import print_document, table
 from cli.session import Session, administrator_command, member_command
+from client import endpoints
 from ledger.schema.consortium import ACTIVATION_MS, ACTIVATION_MS_MAX, RulesActivate, RulesCancel
 from ledger.versions import RULE_SETS
 from node.operator.errors import InvalidArgument
@@ -22,7 +23,7 @@ def rules() -> None:
 @member_command
 async def show(session: Session) -> None:
     """Show the active rules version and the highest version that each node supports."""
-    status = await session.api.get_json("/v1/status")
+    status = await session.api.get(endpoints.STATUS)
     found = status["rules"]
     rows = [
         (

@@ -10,6 +10,7 @@ from contextlib import closing
 
 from cli.dev.sample_users import HOSPITAL, OTHER, Users
 from cli.session import Session
+from client import endpoints
 from client.builder import Provision, ProxyScope
 from client.fhir_writing import WrittenRecord
 from client.wallets.wallet import card
@@ -132,7 +133,7 @@ async def _share(users: Users, patient: bytes, first: dict[str, bytes], *, has_o
 
 async def _await_height(session: Session, height: int) -> None:
     async with asyncio.timeout(READY_S):
-        while (await session.api.get_json("/v1/status"))["height"] < height:  # noqa: ASYNC110
+        while (await session.api.get(endpoints.STATUS))["height"] < height:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
 
 

@@ -16,6 +16,8 @@ from cli.arguments import FILE, own_file, passphrase_option
 from cli.output import format_time, json_option, print_document, print_progress
 from client.api import Client
 from client.cosigning import (
+    ADD_CARD,
+    ADD_SIGNATURE,
     DRAFT_VALIDITY_MS_MAX,
     JOIN_PAGE,
     Cosignature,
@@ -74,7 +76,7 @@ async def sign_draft(
     is the API client for that session. If `confirm` is true, asks the user before signing. Returns
     the time, in UTC milliseconds, at which the keys take effect."""
     own = card(wallet)
-    await remote.post("card", own)
+    await remote.post(ADD_CARD, own)
     print_progress(f"Tell the other person your fingerprint: {fingerprint(own)}")
     draft = await remote.wait_for(lambda cosigning: cosigning.draft)
     if not fits(opened, own, draft.action):
@@ -98,7 +100,7 @@ async def sign_draft(
         await remote.cancel()
         raise click.Abort
     signature = wallet.signing_key.sign_raw(signed_bytes(opened, draft))
-    await remote.post("signature", Cosignature(signature))
+    await remote.post(ADD_SIGNATURE, Cosignature(signature))
     if not isinstance(draft.action, ProxyAppoint):
         print_progress("Waiting for a privacy officer. Keep the wallet even if this times out.")
     return await remote.wait_for(lambda cosigning: cosigning.effective_ms)

@@ -15,6 +15,7 @@ from cli.output import print_progress
 from cli.session import Session
 from client.builder import NONCE_BYTES
 from client.cosigning import (
+    ADD_DRAFT,
     DRAFT_VALIDITY_MS,
     CosignedAction,
     CosigningApi,
@@ -64,7 +65,7 @@ async def submit_cosigned(
         action = action_for(card, (await remote.read()).enrolled)
         now_ms = await session.signing_ms()
         draft = Draft(os.urandom(NONCE_BYTES), now_ms + DRAFT_VALIDITY_MS, action)
-        await remote.post("draft", draft)
+        await remote.post(ADD_DRAFT, draft)
         print_progress("Waiting for the other person's signature.")
         signature = await remote.wait_for(lambda cosigning: cosigning.signature)
         builder = session.api.builder()

@@ -12,12 +12,12 @@ from typing import Any, Final
 
 import msgspec
 
-from chain.document import from_document
 from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey, SigningKey
 from cli.connection import Endpoint, UnlockedWallet, unlock_wallet
 from cli.output import print_progress
 from cli.session import Invocation, Session
+from client import endpoints
 from client.errors import ApiError
 from client.wallets.key_replacement import (
     activate_organization_key,
@@ -30,7 +30,6 @@ from client.wallets.wallet import Wallet, update_wallet
 from ledger.schema.identity import KeyRotate, OrganizationRekey
 from node.operator.errors import CommitTimeout, InvalidArgument, MalformedFile, NotAuthorized
 
-GATEWAY_KEYS: Final = "/v1/gateway/keys"
 OVERLAP_S_MAX: Final = 366 * 86_400
 
 
@@ -101,11 +100,9 @@ async def replace_gateway_keys(session: Session, overlap_ms: int) -> dict[str, A
     """Asks the gateway to generate new service keys, and registers them on the ledger. The old
     signing key stays valid for `overlap_ms`."""
     await required_gateway_service(session)
-    card = from_document(
-        GenesisPrincipal, await session.api.post_json(f"{GATEWAY_KEYS}/service"), "card"
-    )
+    card = await session.api.post(endpoints.NEW_SERVICE_KEYS, None)
     made = await replace_by_card(session, card, overlap_ms)
-    await session.api.get_json(GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
+    await session.api.get(endpoints.GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
     return made
 
 
@@ -132,9 +129,9 @@ async def replace_organization_key(
         return await session.submit(action, organization=member, overlap_ms=overlap_ms)
 
     if service_wallet is None:
-        prepared = await session.api.post_json(f"{GATEWAY_KEYS}/organization")
-        made = await submit(from_document(EncryptionKey, prepared, "key"))
-        await session.api.get_json(GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
+        prepared = await session.api.post(endpoints.NEW_ORGANIZATION_KEY, None)
+        made = await submit(prepared)
+        await session.api.get(endpoints.GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
         return made
     options = dataclasses.replace(invocation.options, wallet=service_wallet, passphrase_fd=None)
     service = unlock_wallet(options)
@@ -164,11 +161,11 @@ async def gateway_service(session: Session) -> bytes | None:
     """
     member = session.wallet.organization
     try:
-        return bytes.fromhex((await session.api.get_json(GATEWAY_KEYS))["service"])
+        return (await session.api.get(endpoints.GATEWAY_KEYS)).service
     except ApiError as error:
         if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
             raise
-        if (await session.api.get_json("/v1/status"))["node"] == member:
+        if (await session.api.get(endpoints.STATUS))["node"] == member:
             if error.status == HTTPStatus.FORBIDDEN:
                 raise
             return None

@@ -89,17 +89,16 @@ async def list_command(session: Session) -> None:
     if session.wallet.organization is None:
         raise NotAuthorized("a patient or proxy has no organization whose staff could be listed")
     try:
-        known = (await session.api.get_json("/v1/gateway/staff-names"))["names"]
+        known = (await session.api.get(endpoints.STAFF_NAMES)).names
     except ApiError as error:
         # Only the organization's own gateway knows staff names.
         if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
             raise
-        known = []
-    names = {principal["id"]: principal["name"] for principal in known}
+        known = ()
+    names = {principal.id: principal.name for principal in known}
     staff = session.api.items(endpoints.STAFF, session.wallet.organization)
     found = [
-        {**to_document(principal), "name": names.get(principal.id.hex())}
-        async for principal in staff
+        {**to_document(principal), "name": names.get(principal.id)} async for principal in staff
     ]
     print_list(
         "staff",

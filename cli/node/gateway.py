@@ -14,6 +14,7 @@ from cli.keys.key_replacement import required_gateway_service
 from cli.node.status import rebuild_text
 from cli.output import json_option, print_document, print_progress
 from cli.session import Session, administrator_command
+from client import endpoints
 from client.api import Client
 from gateway.backup import gateway_database, vault_key
 from gateway.database.keys import SECRET_BYTES, Keys
@@ -52,13 +53,14 @@ def reindex(options: ConnectionOptions) -> None:
 
 async def _follow_rebuild(api: Client) -> dict[str, int]:
     progress: dict[str, Any] | None
-    progress = await api.post_json("/v1/gateway/reindex", query={"wait": "started"})
+    progress = await api.post(endpoints.REINDEX, None, wait="started")
     shown = ""
     while progress is not None and progress["stage"] != "done":
         if (text := rebuild_text(progress)) != shown:
             print_progress(shown := text)
         await asyncio.sleep(POLL_S)
-        progress = (await api.get_json("/v1/status"))["gateway"]["rebuild"]
+        status = (await api.get(endpoints.STATUS))["gateway"]
+        progress = None if status is None else status["rebuild"]
     if progress is None:  # The node has restarted, and has not resumed the rebuild yet.
         return await _follow_rebuild(api)
     return {"records": progress["records"], "events": progress["events"]}

@@ -6,10 +6,12 @@ from pathlib import Path
 
 import click
 
+from chain.document import to_document
 from cli.arguments import FILE_OR_STDIN, PRINCIPAL_ID, node_directory
 from cli.options import read_input
 from cli.output import json_option, print_content, print_document, print_progress, wants_json
 from cli.session import Session, member_command
+from client import endpoints
 from client.fhir_json import Value, canonical
 from gateway.hl7v2 import conversion
 from gateway.hl7v2.message import MESSAGE_BYTES_MAX, Rejected, parse
@@ -69,18 +71,17 @@ async def messages(session: Session, patient: bytes) -> None:
     Only the patient and the hospital's gateway can read them, at that hospital's node. With --json,
     each message has its exact bytes in Base64.
     """
-    path = f"/v1/gateway/patients/{patient.hex()}/messages"
-    page = await session.api.get_json(path)
-    found = page["items"]
-    while page["next"]:
-        page = await session.api.get_json(path, {"after": page["next"]})
-        found += page["items"]
-    found.sort(key=lambda message: message["stored_ms"])
+    page = await session.api.get(endpoints.MESSAGES, patient)
+    found = list(page.items)
+    while page.next:
+        page = await session.api.get(endpoints.MESSAGES, patient, after=page.next)
+        found += page.items
+    found.sort(key=lambda message: message.stored_ms)
     if wants_json() or not found:
-        print_document({"messages": found}, "no messages")
+        print_document({"messages": to_document(found)}, "no messages")
         return
     for message in found:
-        print_content(b"\n".join(b64decode(message["data"]).splitlines()) + b"\n\n")
+        print_content(b"\n".join(b64decode(message.data).splitlines()) + b"\n\n")
 
 
 @hl7.command()
@@ -92,16 +93,13 @@ async def remap(session: Session, patient: bytes) -> None:
     A record is skipped if it was edited or imported, or if one of its messages is missing. The
     command is safe to repeat.
     """
-    done = await session.api.post_json(f"/v1/gateway/patients/{patient.hex()}/remap")
+    done = await session.api.post(endpoints.REMAP, None, patient)
     lines = [
-        f"messages mapped         {done['messages']}",
-        f"messages missing        {done['missing']}",
-        f"new resources left out  {done['left_out']}",
-        *(
-            f"{outcome} {reference}"
-            for outcome in ("changed", "skipped")
-            for reference in done[outcome]
-        ),
-        *(f"rejected message {message['id']} ({message['code']})" for message in done["rejected"]),
+        f"messages mapped         {done.messages}",
+        f"messages missing        {done.missing}",
+        f"new resources left out  {done.left_out}",
+        *(f"changed {record.hex()}" for record in done.changed),
+        *(f"skipped {record.hex()}" for record in done.skipped),
+        *(f"rejected message {message.id.hex()} ({message.code})" for message in done.rejected),
     ]
-    print_document(done, "\n".join(lines))
+    print_document(to_document(done), "\n".join(lines))

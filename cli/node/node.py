@@ -105,7 +105,7 @@ def find_peers(options: ConnectionOptions) -> None:
     genesis, saved = directory.genesis(), directory.members()
 
     async def fetch(api: Client) -> MemberList:
-        status = await api.get_json("/v1/status")
+        status = await api.get(endpoints.STATUS)
         if status["genesis_hash"] != genesis.hash.hex():
             raise InvalidGenesis(f"the node at {options.api} has a different genesis file")
         return await api.member_list(genesis, None if saved is None else saved.checkpoint)

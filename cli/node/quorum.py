@@ -17,6 +17,7 @@ from chain.validators import ValidatorSet
 from cli.arguments import EXISTING_FILE, own_file
 from cli.connection import ConnectionOptions, base_url, connection_options, resolve
 from cli.output import format_time, json_option, print_document, print_progress, wants_json
+from client import endpoints
 from client.errors import ApiError
 from client.genesis_file import MemberList, load_draft, write_document
 from client.wire import BEHIND
@@ -56,7 +57,7 @@ def sign(options: ConnectionOptions, file: Path, gone: tuple[str, ...], *, yes: 
         raise InvalidArgument(f"pass --gone to create {file}, and omit it if the file exists")
     draft = None if gone else _read_draft(file)
     endpoint, genesis = resolve(options), directory.genesis()
-    seen = endpoint.call(lambda api: api.get_json("/v1/consensus"))
+    seen = endpoint.call(lambda api: api.get(endpoints.CONSENSUS))
     config = directory.load_config({}, os.environ).config
     check_is_no_replica(config, "sign a statement")
     keys = directory.load_keys(config)
@@ -124,7 +125,7 @@ def _seen_by_node(options: ConnectionOptions, directory: Directory) -> dict[str,
     if directory.running() is None:
         return None
     try:
-        return resolve(options).call(lambda api: api.get_json("/v1/consensus"))
+        return resolve(options).call(lambda api: api.get(endpoints.CONSENSUS))
     except ApiError as error:
         if error.code not in {"auth.not_verified", BEHIND}:
             raise

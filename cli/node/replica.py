@@ -3,7 +3,7 @@
 import os
 import time
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -19,7 +19,7 @@ from cli.node.backup import (
 from cli.output import json_option, print_document, print_progress, table
 from cli.session import Invocation, Session, administrator_command
 from client import endpoints
-from client.models.node import ReplicaStatus
+from client.models.node import NewReplica, RemovedReplica, ReplicaList, ReplicaStatus
 from client.wallets.passphrase import forbid_core_dumps
 from gateway import backup as backups
 from gateway import replica_file
@@ -58,9 +58,8 @@ def add(
     # An installed replica must be listed, but a file that cannot be written must list none.
     backups.write_backup(file, made, passphrase)
 
-    async def list_it(session: Session) -> dict[str, Any]:
-        new = {"number": number, "address": address}
-        return await session.api.post_json(endpoints.REPLICAS.path, new)
+    async def list_it(session: Session) -> ReplicaList:
+        return await session.api.post(endpoints.ADD_REPLICA, NewReplica(number, address))
 
     try:
         listed = invocation.run(list_it)
@@ -153,7 +152,7 @@ async def remove(session: Session, number: int, *, destroyed: bool) -> None:
             why="the member would attest erasures that never reach that copy",
             fix="destroy its directory and its database, and then pass --destroyed",
         )
-    listed = await session.api.post_json(f"{endpoints.REPLICAS.path}/remove", {"number": number})
+    listed = await session.api.post(endpoints.REMOVE_REPLICA, RemovedReplica(number))
     print_document(listed, _table(listed["replicas"]))
 
 

@@ -7,6 +7,7 @@ from typing import Annotated, Any, Final
 import click
 import msgspec
 
+from chain.document import to_document
 from chain.text import fingerprint
 from cli.connection import (
     Address,
@@ -23,6 +24,7 @@ from cli.output import (
     print_document,
     table,
 )
+from client import endpoints
 from client.errors import ApiError
 from client.transport import Request, unusable
 from client.wallets.wallet import Wallet
@@ -81,7 +83,7 @@ async def fetch_status(address: Address, wallet: Wallet | None) -> dict[str, Any
     if wallet is None:
         return await _public_status(address)
     try:
-        document = await _get_as(address, wallet, "/v1/status")
+        document = await _full_status(address, wallet)
     except ApiError as error:
         if error.code not in {"auth.not_verified", BEHIND}:
             raise
@@ -107,7 +109,7 @@ async def _await_ready(address: Address) -> None:
 async def _public_status(address: Address) -> dict[str, Any]:
     """Returns the part of a node's status that needs no wallet."""
     async with address.connect() as (_, transport):
-        about = await transport.call(Request("GET", "/v1/network"))
+        about = await transport.call(Request("GET", endpoints.NETWORK.path))
         response = await transport.call(
             Request("GET", _READY, expected=(HTTPStatus.SERVICE_UNAVAILABLE,))
         )
@@ -183,7 +185,7 @@ def _sender(report: dict[str, Any]) -> dict[str, Any]:
 @connection_options
 @json_option
 def peers(options: ConnectionOptions) -> None:
-    document = _get(options, "/v1/peers")
+    document = resolve(options).call(lambda api: api.get(endpoints.PEERS))
     text = column_table(
         document["peers"],
         member="member",
@@ -208,14 +210,15 @@ def evidence(options: ConnectionOptions) -> None:
     Either the member is malicious, its node was restored from an old backup, or two nodes share its
     key.
     """
-    document = _get(options, "/v1/evidence")
+    found = resolve(options).call(lambda api: api.get(endpoints.EVIDENCE))
     rows = [
-        [evidence[name] for name in ("member", "kind", "height", "view")]
-        + [vote["block_hash"][:16] for vote in evidence["votes"]]
-        for evidence in document["evidence"]
+        [evidence.member, evidence.kind, evidence.height, evidence.view]
+        + [vote.block_hash.hex()[:16] for vote in evidence.votes]
+        for evidence in found.evidence
     ]
     titles = ("member", "vote", "height", "view", "first block", "second block")
-    print_document(document, table(titles, rows, empty="no equivocation has been detected"))
+    text = table(titles, rows, empty="no equivocation has been detected")
+    print_document(to_document(found), text)
 
 
 @click.command("why-stalled")
@@ -223,17 +226,13 @@ def evidence(options: ConnectionOptions) -> None:
 @json_option
 def why_stalled(options: ConnectionOptions) -> None:
     """Shows which consensus votes the node is waiting for, and what it will do next."""
-    document = _get(options, "/v1/consensus")
+    document = resolve(options).call(lambda api: api.get(endpoints.CONSENSUS))
     print_document(document, "\n".join([*_reasons(document), *document["explanation"]]))
 
 
-def _get(options: ConnectionOptions, path: str) -> dict[str, Any]:
-    return resolve(options).call(lambda api: api.get_json(path))
-
-
-async def _get_as(address: Address, wallet: Wallet, path: str) -> dict[str, Any]:
+async def _full_status(address: Address, wallet: Wallet) -> dict[str, Any]:
     async with address.connect(wallet) as (api, _):
-        return await api.get_json(path)
+        return await api.get(endpoints.STATUS_AS_SENT)
 
 
 def _short(value: object) -> object:

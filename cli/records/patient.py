@@ -1,7 +1,7 @@
 """`medlock patient`: gives patients their first keys, and repairs duplicate or mixed-up records."""
 
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import click
 
@@ -16,10 +16,15 @@ from client import endpoints
 from client.crypto.note import NOTE_BYTES_MAX
 from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
+from client.models.repairs import (
+    CorrectionDocument,
+    DoubtfulRecord,
+    DuplicateDocument,
+    Merge,
+    Separate,
+)
 from ledger.schema.discovery import DiscoverySet
 from ledger.schema.recovery import PatientActivate
-
-_ROUTES = "/v1/gateway/patients"
 
 patient = click.Group("patient")
 
@@ -125,31 +130,31 @@ async def duplicates(session: Session, patient: bytes | None) -> None:
     whose record had several personal details changed at once. Check that each of these records
     still describes the same person.
     """
-    query = {} if patient is None else {"patient": patient.hex()}
-    found = await session.api.get_json(f"{_ROUTES}/duplicates", query)
+    found = await session.api.get(endpoints.DUPLICATES, patient=patient)
     rows = [
-        (duplicate["patient"], duplicate["other"], _advice(duplicate))
-        for duplicate in found["duplicates"]
+        (duplicate.patient.hex(), duplicate.other.hex(), _advice(duplicate))
+        for duplicate in found.duplicates
     ]
     rows += [
-        (correction["patient"], "-", _what_to_check(correction))
-        for correction in found["corrections"]
+        (correction.patient.hex(), "-", _what_to_check(correction))
+        for correction in found.corrections
     ]
-    print_document(found, table(("patient", "other", "what to do"), rows, empty="no duplicates"))
+    text = table(("patient", "other", "what to do"), rows, empty="no duplicates")
+    print_document(to_document(found), text)
 
 
-def _what_to_check(correction: dict[str, Any]) -> str:
-    elements, time = ", ".join(correction["elements"]), format_time(correction["time_ms"])
+def _what_to_check(correction: CorrectionDocument) -> str:
+    elements, time = ", ".join(correction.elements), format_time(correction.time_ms)
     return f"check the correction of {elements} at {time}"
 
 
-def _advice(duplicate: dict[str, Any]) -> str:
-    if duplicate["differs"]:
+def _advice(duplicate: DuplicateDocument) -> str:
+    if duplicate.differs:
         return (
             "correct one of the record numbers: the patients differ in "
-            f"{', '.join(duplicate['differs'])}"
+            f"{', '.join(duplicate.differs)}"
         )
-    return "merge them" if duplicate["number"] else "merge the patients if they are the same person"
+    return "merge them" if duplicate.number else "merge the patients if they are the same person"
 
 
 @patient.command()
@@ -192,8 +197,8 @@ async def merge(session: Session, patient: bytes, into: bytes) -> None:
 
     Each pseudonym keeps its records. The keys, consents and proxies of either then apply to both.
     """
-    pair = {"patient": patient.hex(), "into": into.hex()}
-    print_proposal(await session.api.post_json(f"{_ROUTES}/merge", pair))
+    proposed = await session.api.post(endpoints.MERGE, Merge(patient, into))
+    print_proposal(to_document(proposed))
 
 
 @patient.command()
@@ -207,8 +212,8 @@ async def join(session: Session, patient: bytes, into: bytes) -> None:
     each card that they have. The card then covers both records. Your hospital keeps its pseudonym,
     records and patient number.
     """
-    pair = {"patient": patient.hex(), "into": into.hex()}
-    print_proposal(await session.api.post_json(f"{_ROUTES}/join", pair))
+    proposed = await session.api.post(endpoints.JOIN, Merge(patient, into))
+    print_proposal(to_document(proposed))
 
 
 @patient.command()
@@ -239,22 +244,16 @@ async def separate(
 
     To undo a join, pass the ID on the card as PATIENT and your own as --other, without --record.
     """
-    request = {
-        "patient": patient.hex(),
-        "other": None if other is None else other.hex(),
-        "records": [record.hex() for record in records],
-    }
-    made = await session.api.post_json(f"{_ROUTES}/separate", request)
-    text = f"other patient    {made['other']}\nrecords to move  {len(made['moved'])}\n"
-    if made["unclear"]:
-        listed = "\n".join(made["unclear"])
+    proposed = await session.api.post(endpoints.SEPARATE, Separate(patient, other, records))
+    text = f"other patient    {proposed.other.hex()}\nrecords to move  {len(proposed.moved)}\n"
+    if proposed.unclear:
+        listed = "\n".join(record.hex() for record in proposed.unclear)
         text += f"These records could belong to either person; move them with --record:\n{listed}\n"
-    other = bytes.fromhex(made["other"])
-    found = await _doubtful(session, patient, other)
-    made["doubtful"] = [record for record in found if record["record"] not in made["moved"]]
-    if made["doubtful"]:
-        text += f"{_describe_doubtful(made['doubtful'], patient, other)}\n"
-    print_proposal(made, text)
+    found = await session.api.get(endpoints.DOUBTFUL, patient, proposed.other)
+    staying = [record for record in found.records if record.record not in proposed.moved]
+    if staying:
+        text += f"{_describe_doubtful(staying, patient, proposed.other)}\n"
+    print_proposal({**to_document(proposed), "doubtful": to_document(staying)}, text)
 
 
 @patient.command()
@@ -269,36 +268,31 @@ async def doubtful(session: Session, patient: bytes, other: bytes) -> None:
     person with `medlock patient separate`. One that has both numbers may hold for both people, so
     compare it with what the sending system has for each.
     """
-    records = await _doubtful(session, patient, other)
+    found = await session.api.get(endpoints.DOUBTFUL, patient, other)
+    records = found.records
     text = _describe_doubtful(records, patient, other) if records else "no doubtful records"
-    print_document({"records": records}, text)
+    print_document(to_document(found), text)
 
 
-async def _doubtful(session: Session, patient: bytes, other: bytes) -> list[dict[str, Any]]:
-    found = await session.api.get_json(f"{_ROUTES}/{patient.hex()}/doubtful/{other.hex()}")
-    return list(found["records"])
-
-
-def _describe_doubtful(records: list[dict[str, Any]], patient: bytes, other: bytes) -> str:
+def _describe_doubtful(records: Sequence[DoubtfulRecord], patient: bytes, other: bytes) -> str:
     """Returns a table of `records`, and the commands that move those that name only the person
     with whom they are not filed."""
     rows = []
     for record in records:
-        people = [", ".join(named["numbers"]) or named["patient"] for named in record["named"]]
-        written = format_time(record["written_ms"])
-        rows.append((record["record"], record["type"] or "-", written, " and ".join(people) or "?"))
+        people = [", ".join(named.numbers) or named.patient.hex() for named in record.named]
+        written = format_time(record.written_ms)
+        rows.append((record.record.hex(), record.type or "-", written, " and ".join(people) or "?"))
     lines = ["These records were written or repeated while the two were taken for one person:"]
     lines.append(table(("record", "type", "written", "under"), rows))
-    for source, target in ((patient.hex(), other.hex()), (other.hex(), patient.hex())):
-        options = [
-            f"--record {record['record']}"
+    for source, target in ((patient, other), (other, patient)):
+        options = " ".join(
+            f"--record {record.record.hex()}"
             for record in records
-            if record["record"].startswith(source)
-            and [named["patient"] for named in record["named"]] == [target]
-        ]
+            if record.record.startswith(source)
+            and [named.patient for named in record.named] == [target]
+        )
         if options:
-            lines.append(f"Check those that were written only for {target}, and move them with:")
-            lines.append(
-                f"  medlock patient separate {source} --other {target} {' '.join(options)}"
-            )
+            heading = f"Check those that were written only for {target.hex()}, and move them with:"
+            command = f"medlock patient separate {source.hex()} --other {target.hex()} {options}"
+            lines += [heading, f"  {command}"]
     return "\n".join(lines)

@@ -1,6 +1,6 @@
 """Responses about a node itself."""
 
-from typing import Annotated, Any, TypedDict
+from typing import Annotated, Any, Final, TypedDict
 
 from msgspec import Meta
 
@@ -10,6 +10,7 @@ from chain.lineage import Checkpoint
 from chain.peers import REPLICAS_MAX
 from chain.readiness import SignedReadiness
 from chain.types import (
+    DAY_MS,
     ChainId,
     Hash,
     Height,
@@ -20,6 +21,8 @@ from chain.types import (
     Unsigned,
 )
 from client.models.paging import HexBytes
+
+ADVANCED_MS_MAX: Final = 36_500 * DAY_MS
 
 
 class NetworkInfo(Record, frozen=True):
@@ -231,3 +234,11 @@ class NewReplica(Record, frozen=True):
 
     number: Annotated[int, Meta(ge=1, le=REPLICAS_MAX)]
     address: str
+
+
+class AdvanceClock(Record, frozen=True):
+    """A request to a development node to be `advanced_ms` ahead of the real time in all. With
+    `commit`, it then commits a block, which other nodes accept only if they are as far ahead."""
+
+    advanced_ms: Annotated[int, Meta(ge=0, le=ADVANCED_MS_MAX)]
+    commit: bool

@@ -11,6 +11,7 @@ from typing import Final
 
 from client.builder import TransactionBuilder
 from client.bundle import objects_at
+from client.models.gateway import RejectedSource, Remapped
 from gateway.fhir.bundles import Entry
 from gateway.fhir.meta import RESTRICTED, labeled
 from gateway.fhir.names import Resource
@@ -30,7 +31,7 @@ from gateway.hl7v2.resources import (
     without,
 )
 from gateway.hl7v2.statements import versions_of
-from gateway.records.sources import RejectedSource, Remapped, is_kept, sources_of
+from gateway.records.sources import is_kept, sources_of
 from gateway.repository.context import Context
 from gateway.repository.transactions import Transaction
 from ledger.identity.links import person_of

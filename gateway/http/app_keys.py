@@ -6,6 +6,7 @@ from typing import Final
 from aiohttp import web
 
 from client.inbox import InboxEntry, Retried
+from client.models.gateway import Remapped
 from gateway.core.chain import Chain
 from gateway.core.failures import Failures
 from gateway.core.index_status import IndexStatus
@@ -13,7 +14,7 @@ from gateway.epcis.service.supply import Supply
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.service_keys import ServiceKeys
 from gateway.patients.repairs import PatientRepairs
-from gateway.records.sources import Remapped, Sources
+from gateway.records.sources import Sources
 from gateway.replicas.service import Replicas
 from gateway.repository.export.jobs import Exports
 from gateway.repository.store import ResourceStore

@@ -15,18 +15,19 @@ from aiohttp import web
 from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId
+from client import endpoints
+from client.models.gateway import ApproveApp, ApprovedApp
 from gateway.fhir.supported import SUPPORTED
 from gateway.http.app_keys import CHAIN, CONNECTIONS
 from gateway.http.fhir.context import BASE
 from gateway.signin.apps.registry import App
 from ledger import queries
 from ledger.ids import grantee_of
-from ledger.schema.fields import ConsentId
 from node.api.auth.access import OPERATORS, PUBLIC, Scope, scoped
 from node.api.auth.apps import AUTHORIZE_PATH, CONTEXT_SCOPES, OFFLINE_SCOPE, Approval
 from node.api.auth.fhir_scopes import ANY_TYPE, patient_scopes
 from node.api.server.bodies import FORM, read_document, read_form
-from node.api.server.calls import JSON, Call
+from node.api.server.calls import Call
 from node.api.server.limits import SCOPES_MAX
 from node.api.server.paging import read_state
 from node.api.server.parameters import Parameter
@@ -67,20 +68,6 @@ class AppRequest(Record, frozen=True):
     types: tuple[str, ...]
     offline: bool
     denial: str
-
-
-class ApproveApp(Record, frozen=True):
-    """A request to approve an app. `consent` is the ID of the committed consent that the caller has
-    granted to the app."""
-
-    consent: ConsentId
-
-
-class ApprovedApp(Record, frozen=True):
-    """The URI that returns the browser to an approved app, with an OAuth authorization code. The
-    browser must navigate there within a minute."""
-
-    redirect: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,15 +170,8 @@ async def get_app_request(call: Call) -> web.Response:
     return call.reply(AppRequest(request.principal, request.app.name, shown, offline, denial))
 
 
-@APP_ROUTES.route(
-    "POST /v1/app-requests/{request}/approval",
-    _PEOPLE,
-    responds_with(ApprovedApp),
-    _REQUEST,
-    body=(Media(JSON, ApproveApp),),
-    problems=(400, 413, 415, 503),
-)
-async def approve_app(call: Call) -> web.Response:
+@APP_ROUTES.post_unread(endpoints.APPROVE_APP, _PEOPLE, _REQUEST)
+async def approve_app(call: Call) -> ApprovedApp:
     """Approves an app's request, as the patient or proxy who has granted the app a consent."""
     request, caller = await _valid_request(call), call.authenticated
     consent = from_document(ApproveApp, await read_document(call.request), "body").consent
@@ -210,7 +190,7 @@ async def approve_app(call: Call) -> web.Response:
             fix="grant the app an active consent with the purpose PATRQT (patient requested) and "
             "no limit on the dates of the records",
         )
-    return call.reply(ApprovedApp(request.redirect(code=code)))
+    return ApprovedApp(request.redirect(code=code))
 
 
 async def _next_page(call: Call, query: str) -> str:

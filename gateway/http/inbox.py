@@ -4,14 +4,12 @@ import logging
 from base64 import b64encode
 from typing import Final, NamedTuple
 
-from aiohttp import web
-
 from chain.document import from_document
 from client.inbox import (
-    DISMISS_PATH,
+    DISMISS_ENTRY,
     INBOX,
     INBOX_ENTRY,
-    RETRY_PATH,
+    RETRY_ENTRY,
     Dismissal,
     InboxEntry,
     OpenedEntry,
@@ -34,7 +32,7 @@ from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.parameters import identifier, paginated
 from node.api.server.problems import Problem, not_found
-from node.api.server.routing import Media, Router, responds_with
+from node.api.server.routing import Router
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 INBOX_ROUTES: Final = Router()
@@ -99,27 +97,18 @@ async def open_rejected_message(call: Call) -> OpenedEntry:
     )
 
 
-@INBOX_ROUTES.route(
-    f"POST {DISMISS_PATH}", _STAFF, responds_with(Dismissal), _ENTRY, problems=(404, 503)
-)
-async def dismiss_rejected_message(call: Call) -> web.Response:
+@INBOX_ROUTES.post_unread(DISMISS_ENTRY, _STAFF, _ENTRY)
+async def dismiss_rejected_message(call: Call) -> Dismissal:
     """Deletes an entry, so that neither searches nor recalls warn of it any longer."""
     entry = call.arguments["id"]
     if not await (await _store(call)).inbox.dismiss([entry]):
         raise not_found("message", "path.id")
     _log(call, "dismissed")
-    return call.reply(Dismissal(entry))
+    return Dismissal(entry)
 
 
-@INBOX_ROUTES.route(
-    f"POST {RETRY_PATH}",
-    _STAFF,
-    responds_with(Retried),
-    _ENTRY,
-    body=(Media(JSON, Retry),),
-    problems=(404, 409, 410, 503),
-)
-async def retry_rejected_message(call: Call) -> web.Response:
+@INBOX_ROUTES.post_unread(RETRY_ENTRY, _STAFF, _ENTRY, problems=(409, 410))
+async def retry_rejected_message(call: Call) -> Retried:
     """Tries again to store an HL7 v2 message. A clinician can confirm who its patient is."""
     body = await read_bounded(call.request, (JSON,), _RETRY_BYTES_MAX)
     patient = from_document(Retry, parse_json(body)).patient
@@ -133,7 +122,7 @@ async def retry_rejected_message(call: Call) -> web.Response:
             fix = "confirm one of the entry's patients, or have the sender correct the number"
             raise Problem(409, "inbox.other_patient", cause, field="body.patient", fix=fix)
     _log(call, "retried" if patient is None else "confirmed the patient of")
-    return call.reply(await call.request.app[RETRY](entry, content.data, patient))
+    return await call.request.app[RETRY](entry, content.data, patient)
 
 
 async def _store(call: Call) -> ResourceStore:

@@ -3,71 +3,51 @@
 from collections.abc import Awaitable
 from typing import Final
 
-from aiohttp import web
-
-from chain.codec import Record
 from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey
-from chain.types import PrincipalId
+from client import endpoints
 from client.errors import WalletError
+from client.models.gateway import KeysDocument, StaffName, StaffNameList
 from gateway.http.app_keys import CHAIN, SERVICE_KEYS, STAFF_NAMES
-from gateway.keys.service_keys import KeysDocument, ServiceKeys
+from gateway.keys.service_keys import ServiceKeys
 from node.api.auth.access import Scope, scoped
 from node.api.server.calls import Call
 from node.api.server.problems import Problem
-from node.api.server.routing import Router, responds_with
+from node.api.server.routing import Router
 
 _OPERATE: Final = scoped(Scope.NODE_OPERATE)
 KEY_ROUTES: Final = Router()
 
 
-class StaffName(Record, frozen=True):
-    """A staff member's name, from the node's `staff.toml` or the identity provider."""
-
-    id: PrincipalId
-    name: str
-
-
-class StaffNameList(Record, frozen=True):
-    names: tuple[StaffName, ...]
-
-
-@KEY_ROUTES.route("GET /v1/gateway/keys", _OPERATE, responds_with(KeysDocument), problems=(503,))
-async def get_gateway_keys(call: Call) -> web.Response:
+@KEY_ROUTES.get(endpoints.GATEWAY_KEYS, _OPERATE)
+async def get_gateway_keys(call: Call) -> KeysDocument:
     """Returns the status of the gateway's keys and of any key replacement.
 
     The gateway first switches to any new keys that have been registered on the ledger.
     """
     service_keys = call.request.app[SERVICE_KEYS]
     await service_keys.activate_registered_keys()
-    return call.reply(await call.backend.in_thread(service_keys.document))
+    return await call.backend.in_thread(service_keys.document)
 
 
-@KEY_ROUTES.route(
-    "POST /v1/gateway/keys/service", _OPERATE, responds_with(GenesisPrincipal), problems=(409, 503)
-)
-async def prepare_service_keys(call: Call) -> web.Response:
+@KEY_ROUTES.post_unread(endpoints.NEW_SERVICE_KEYS, _OPERATE, problems=(409,))
+async def prepare_service_keys(call: Call) -> GenesisPrincipal:
     """Generates new service keys for a key.rotate action (administrators only)."""
-    return await _reply_with_key(call, _keys_to_replace(call).prepare_service_keys())
+    return await _prepared(_keys_to_replace(call).prepare_service_keys())
 
 
-@KEY_ROUTES.route(
-    "POST /v1/gateway/keys/organization",
-    _OPERATE,
-    responds_with(EncryptionKey),
-    problems=(409, 422, 503),
-)
-async def prepare_organization_key(call: Call) -> web.Response:
+@KEY_ROUTES.post_unread(endpoints.NEW_ORGANIZATION_KEY, _OPERATE, problems=(409, 422))
+async def prepare_organization_key(call: Call) -> EncryptionKey:
     """Generates a new organization key for an organization.rekey action (administrators only)."""
     keys = _keys_to_replace(call)
-    return await _reply_with_key(call, keys.prepare_organization_key(call.authenticated.principal))
+    return await _prepared(keys.prepare_organization_key(call.authenticated.principal))
 
 
-@KEY_ROUTES.route("GET /v1/gateway/staff-names", _OPERATE, responds_with(StaffNameList))
-async def list_staff_names(call: Call) -> web.Response:
+@KEY_ROUTES.get(endpoints.STAFF_NAMES, _OPERATE)
+async def list_staff_names(call: Call) -> StaffNameList:
     """Lists the names of this organization's staff, with their principal IDs."""
     found = await call.backend.in_thread(call.request.app[STAFF_NAMES].current)
-    return call.reply(StaffNameList(tuple(StaffName(*pair) for pair in found.items())))
+    return StaffNameList(tuple(StaffName(*pair) for pair in found.items()))
 
 
 def require_administrator(call: Call, task: str) -> None:
@@ -95,8 +75,8 @@ def _keys_to_replace(call: Call) -> ServiceKeys:
     return call.request.app[SERVICE_KEYS]
 
 
-async def _reply_with_key(call: Call, public: Awaitable[Record]) -> web.Response:
+async def _prepared[T](public: Awaitable[T]) -> T:
     try:
-        return call.reply(await public)
+        return await public
     except WalletError as error:
         raise Problem(409, error.code, error.cause, fix=error.fix) from None

@@ -3,16 +3,14 @@
 from base64 import b64encode
 from typing import Final
 
-from aiohttp import web
-
-from chain.codec import Record
-from chain.types import Milliseconds, RecordId
+from client import endpoints
+from client.models.gateway import Remapped, StoredMessage, StoredMessages
 from gateway.core.errors import ReadError
 from gateway.fhir.outcome import FhirProblem
 from gateway.http.app_keys import CHAIN, REMAP, RESOURCES, SOURCES
 from gateway.http.records import read_problem
 from gateway.records.permissions import Requester
-from gateway.records.sources import Remapped, is_kept, sources_of, with_predecessors
+from gateway.records.sources import is_kept, sources_of, with_predecessors
 from ledger.access.decision import Actor, decide, target_of
 from ledger.identity.links import person_of
 from ledger.schema.record import SourceEntry
@@ -21,7 +19,7 @@ from node.api.auth.access import Scope, scoped
 from node.api.server.calls import Call
 from node.api.server.parameters import identifier, paginated
 from node.api.server.problems import Problem
-from node.api.server.routing import Router, responds_with
+from node.api.server.routing import Router
 
 MESSAGE_ROUTES: Final = Router()
 _PATIENT: Final = identifier("owner", 16, "the patient's pseudonym")
@@ -29,31 +27,10 @@ _PAGE_BYTES: Final = 1 << 20
 """A page ends with the message that takes it past this size."""
 
 
-class StoredMessage(Record, frozen=True):
-    """A message as `sender` sent it, in Base64, and the block time at which it was stored."""
-
-    id: RecordId
-    sender: str
-    stored_ms: Milliseconds
-    data: str
-
-
-class StoredMessages(Record, frozen=True):
-    """A page of messages in the order of their IDs. Pass `next` as `after` for the next page."""
-
-    items: tuple[StoredMessage, ...]
-    next: RecordId | None
-
-
-@MESSAGE_ROUTES.route(
-    "GET /v1/gateway/patients/{owner}/messages",
-    scoped(Scope.RECORDS_READ),
-    responds_with(StoredMessages),
-    _PATIENT,
-    *paginated(32),
-    problems=(410, 422, 503),
+@MESSAGE_ROUTES.get(
+    endpoints.MESSAGES, scoped(Scope.RECORDS_READ), _PATIENT, *paginated(32), problems=(410, 422)
 )
-async def list_messages(call: Call) -> web.Response:
+async def list_messages(call: Call) -> StoredMessages:
     """Lists the HL7 v2 messages that this organization has kept about a patient.
 
     Only the patient and the gateway's own service can read them. The service's request is decided
@@ -74,7 +51,7 @@ async def list_messages(call: Call) -> web.Response:
                 break
     except ReadError as error:
         raise read_problem(error, "path.owner") from None
-    return call.reply(StoredMessages(tuple(items), items[-1].id if found[len(items) :] else None))
+    return StoredMessages(tuple(items), items[-1].id if found[len(items) :] else None)
 
 
 def _readable(call: Call) -> list[tuple[bytes, SourceEntry]]:
@@ -102,18 +79,14 @@ def _readable(call: Call) -> list[tuple[bytes, SourceEntry]]:
         ]
 
 
-@MESSAGE_ROUTES.route(
-    "POST /v1/gateway/patients/{owner}/remap",
-    scoped(Scope.NODE_OPERATE),
-    responds_with(Remapped),
-    _PATIENT,
-    problems=(409, 410, 422, 503),
+@MESSAGE_ROUTES.post_unread(
+    endpoints.REMAP, scoped(Scope.NODE_OPERATE), _PATIENT, problems=(409, 410, 422)
 )
-async def remap_messages(call: Call) -> web.Response:
+async def remap_messages(call: Call) -> Remapped:
     """Maps a patient's kept HL7 v2 messages again (the gateway's own service only)."""
     _require_gateway(call)
     try:
-        return call.reply(await call.request.app[REMAP](call.arguments["owner"]))
+        return await call.request.app[REMAP](call.arguments["owner"])
     except (ReadError, FhirProblem) as error:
         raise read_problem(error, "path.owner") from None
 

@@ -3,105 +3,38 @@
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Annotated, Final
+from typing import Final
 
-from aiohttp import web
-from msgspec import Meta
-
-from chain.codec import Record
-from chain.document import from_document
-from chain.types import PrincipalId, RecordId
+from client import endpoints
+from client.models.repairs import (
+    CorrectionDocument,
+    DoubtfulRecords,
+    DuplicateDocument,
+    Duplicates,
+    Merge,
+    ProposedMerge,
+    ProposedSeparation,
+    Separate,
+)
 from gateway.core.errors import ReadError
 from gateway.http.app_keys import CHAIN, IDENTITY_FEEDS, REPAIRS, RESOURCES
 from gateway.http.records import read_problem
-from gateway.patients.doubtful import DoubtfulRecord, Doubts
+from gateway.patients.doubtful import Doubts
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.patients.repairs import MergePending
 from gateway.records.permissions import Requester
 from gateway.repository.writes import retry_lost_races
 from ledger.ids import owner_of
-from ledger.schema.fields import CaseId
-from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStatus
+from ledger.schema.identity_change import IDENTITY_CHANGE
 from ledger.state import decoded
 from node.api.auth.access import fhir
-from node.api.server.bodies import read_document
-from node.api.server.calls import JSON, Call
+from node.api.server.calls import Call
 from node.api.server.parameters import cursor, identifier
 from node.api.server.problems import Problem
-from node.api.server.routing import Media, Router, responds_with
+from node.api.server.routing import Router
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-CHOSEN_MAX: Final = 1_024
 PATIENT_ROUTES: Final = Router()
-
-
-class DuplicateDocument(Record, frozen=True):
-    """Two pseudonyms that may belong to the same person. `number` is true if they share an
-    identifier, and false if they share only family name, birth date and sex. `differs` lists the
-    Patient elements that conflict despite a shared identifier, which suggests that it is wrong."""
-
-    patient: PrincipalId
-    other: PrincipalId
-    number: bool
-    differs: tuple[str, ...]
-
-
-class CorrectionDocument(Record, frozen=True):
-    """An update of a Patient `record` that changed several personal details at once, and so may
-    have replaced one person with another. `version` is the new version. `elements` lists the
-    changed details, with `name` for the family name."""
-
-    patient: PrincipalId
-    record: RecordId
-    version: int
-    time_ms: int
-    elements: tuple[str, ...]
-
-
-class Duplicates(Record, frozen=True):
-    duplicates: tuple[DuplicateDocument, ...]
-    corrections: tuple[CorrectionDocument, ...]
-
-
-class Merge(Record, frozen=True):
-    """A request to merge or join two pseudonyms of one person. `into` is the pseudonym that stays
-    in use after a merge, or the one on the card in a join."""
-
-    patient: PrincipalId
-    into: PrincipalId
-
-
-class Separate(Record, frozen=True):
-    """A request to separate two people who share the pseudonym `patient`. `other` is the second
-    person's pseudonym, or null to register a new one. `records` move to `other`. If they include a
-    Patient resource, so do all records that refer to it."""
-
-    patient: PrincipalId
-    other: PrincipalId | None
-    records: Annotated[tuple[RecordId, ...], Meta(max_length=CHOSEN_MAX)]
-
-
-class ProposedMerge(Record, frozen=True):
-    """The ID and status of a proposed merge or join. The status `unconfirmed` means that the merge
-    is already in effect, although no privacy officer has confirmed it yet."""
-
-    change: CaseId
-    status: ChangeStatus
-
-
-class ProposedSeparation(Record, frozen=True):
-    """A proposed separation of two people who share a pseudonym. It has the identity change's ID,
-    the second person's pseudonym, the records that will move there, and the records that could not
-    be attributed to either person."""
-
-    change: CaseId
-    other: PrincipalId
-    moved: tuple[RecordId, ...]
-    unclear: tuple[RecordId, ...]
-
-
-class DoubtfulRecords(Record, frozen=True):
-    records: tuple[DoubtfulRecord, ...]
 
 
 def _identity_conflict(other: AnotherPerson) -> Problem:
@@ -115,13 +48,12 @@ def _identity_conflict(other: AnotherPerson) -> Problem:
     )
 
 
-@PATIENT_ROUTES.route(
-    "GET /v1/gateway/patients/duplicates",
+@PATIENT_ROUTES.get(
+    endpoints.DUPLICATES,
     fhir("rs", "Patient"),
-    responds_with(Duplicates),
     cursor("patient", 16, "list only the possible duplicates of this patient"),
 )
-async def list_duplicates(call: Call) -> web.Response:
+async def list_duplicates(call: Call) -> Duplicates:
     """Lists possible duplicate patients, matched by identifier or by name, birth date and sex.
 
     The response also lists, newest first, the Patient updates that changed more than one personal
@@ -167,22 +99,15 @@ async def list_duplicates(call: Call) -> web.Response:
         )
         return Duplicates(tuple(pairs), tuple(corrections))
 
-    return call.reply(await call.backend.in_thread(readable))
+    return await call.backend.in_thread(readable)
 
 
-@PATIENT_ROUTES.route(
-    "POST /v1/gateway/patients/merge",
-    fhir("u", "Patient"),
-    responds_with(ProposedMerge),
-    body=(Media(JSON, Merge),),
-    problems=(400, 404, 409, 413, 415, 422, 503),
-)
-async def merge_patients(call: Call) -> web.Response:
+@PATIENT_ROUTES.post(endpoints.MERGE, fhir("u", "Patient"), problems=(404, 409, 422))
+async def merge_patients(call: Call, body: Merge) -> ProposedMerge:
     """Proposes to merge two patients who are the same person.
 
     A privacy officer must approve, unless an admission feed merges two patients without keys.
     """
-    body = from_document(Merge, await read_document(call.request))
     store, caller = call.request.app[RESOURCES], call.authenticated
     is_feed = caller.kind == "service" and caller.principal in call.request.app[IDENTITY_FEEDS]
     pair = (body.patient, body.into)
@@ -201,14 +126,8 @@ async def merge_patients(call: Call) -> web.Response:
     return _proposed(call, await _propose(call, merge))
 
 
-@PATIENT_ROUTES.route(
-    "POST /v1/gateway/patients/join",
-    fhir("u", "Patient"),
-    responds_with(ProposedMerge),
-    body=(Media(JSON, Merge),),
-    problems=(400, 404, 409, 410, 413, 415, 422, 503),
-)
-async def join_patients(call: Call) -> web.Response:
+@PATIENT_ROUTES.post(endpoints.JOIN, fhir("u", "Patient"), problems=(404, 409, 410, 422))
+async def join_patients(call: Call, body: Merge) -> ProposedMerge:
     """Proposes to link this hospital's pseudonym for a patient to another hospital's.
 
     That pseudonym is on the card that the patient presents. The caller needs the patient's consent
@@ -216,49 +135,40 @@ async def join_patients(call: Call) -> web.Response:
     name and birth date. The join takes effect once a privacy officer has approved it, and the
     patient has agreed with each of their cards. No record moves.
     """
-    body = from_document(Merge, await read_document(call.request))
     caller = call.authenticated.principal
     join = partial(call.request.app[REPAIRS].join, body.patient, body.into, caller)
     return _proposed(call, await _propose(call, join))
 
 
-def _proposed(call: Call, change: bytes) -> web.Response:
+def _proposed(call: Call, change: bytes) -> ProposedMerge:
     entry = IDENTITY_CHANGE.get(decoded(call.request.app[CHAIN].state), change)
     assert entry is not None, "a committed identity change is missing from the state"
-    return call.reply(ProposedMerge(change, entry.status))
+    return ProposedMerge(change, entry.status)
 
 
-@PATIENT_ROUTES.route(
-    "POST /v1/gateway/patients/separate",
-    fhir("u", "Patient"),
-    responds_with(ProposedSeparation),
-    body=(Media(JSON, Separate),),
-    problems=(400, 404, 409, 410, 413, 415, 422, 503),
-)
-async def separate_patients(call: Call) -> web.Response:
+@PATIENT_ROUTES.post(endpoints.SEPARATE, fhir("u", "Patient"), problems=(404, 409, 410, 422))
+async def separate_patients(call: Call, body: Separate) -> ProposedSeparation:
     """Proposes to separate two people who share a pseudonym.
 
     A privacy officer must approve. The gateway then moves the second person's records. To undo a
     join, give the card's pseudonym as `patient`, the joined one as `other`, and no records.
     """
-    body = from_document(Separate, await read_document(call.request))
     caller = call.authenticated.principal
     separate = partial(
         call.request.app[REPAIRS].separate, body.patient, body.other, body.records, caller
     )
     proposed = await _propose(call, separate)
-    return call.reply(ProposedSeparation(*proposed))
+    return ProposedSeparation(*proposed)
 
 
-@PATIENT_ROUTES.route(
-    "GET /v1/gateway/patients/{patient}/doubtful/{other}",
+@PATIENT_ROUTES.get(
+    endpoints.DOUBTFUL,
     fhir("rs", "*"),
-    responds_with(DoubtfulRecords),
     identifier("patient", 16, "the pseudonym of one of the two people"),
     identifier("other", 16, "the pseudonym of the other"),
-    problems=(400, 410, 503),
+    problems=(410,),
 )
-async def list_doubtful(call: Call) -> web.Response:
+async def list_doubtful(call: Call) -> DoubtfulRecords:
     """Lists what this hospital wrote while two people were merged or were being separated.
 
     Each record comes with the patients and numbers that its writes named. A further separation
@@ -272,7 +182,7 @@ async def list_doubtful(call: Call) -> web.Response:
         records = await doubts.between(call.arguments["patient"], call.arguments["other"])
     except ReadError as error:
         raise read_problem(error, "path.patient") from None
-    return call.reply(DoubtfulRecords(tuple(records)))
+    return DoubtfulRecords(tuple(records))
 
 
 def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:

@@ -2,18 +2,14 @@
 
 from typing import Final
 
-from aiohttp import web
-
-from chain.document import from_document
 from chain.transport import check_address
 from client import endpoints
 from client.models.node import NewReplica, RemovedReplica, ReplicaList
 from gateway.http.app_keys import REPLICAS
 from gateway.http.keys import require_administrator
 from node.api.auth.access import Scope, scoped
-from node.api.server.bodies import read_document
-from node.api.server.calls import JSON, Call
-from node.api.server.routing import Media, Router, responds_with
+from node.api.server.calls import Call
+from node.api.server.routing import Router
 
 _OPERATE: Final = scoped(Scope.NODE_OPERATE)
 REPLICA_ROUTES: Final = Router()
@@ -25,41 +21,27 @@ async def list_replicas(call: Call) -> ReplicaList:
     return _replicas(call)
 
 
-@REPLICA_ROUTES.route(
-    f"POST {endpoints.REPLICAS.path}",
-    _OPERATE,
-    responds_with(ReplicaList),
-    body=(Media(JSON, NewReplica),),
-    problems=(400, 409, 413, 415, 503),
-)
-async def add_replica(call: Call) -> web.Response:
+@REPLICA_ROUTES.post(endpoints.ADD_REPLICA, _OPERATE, problems=(409,))
+async def add_replica(call: Call, new: NewReplica) -> ReplicaList:
     """Lists a replica or changes its address (administrators only).
 
     Also stores on the chain, encrypted, the gateway's data that a replica could not derive.
     """
     require_administrator(call, "add a replica")
-    new = from_document(NewReplica, await read_document(call.request))
     check_address(new.address, "address")
     await call.request.app[REPLICAS].listing.add(new.number, new.address)
-    return call.reply(_replicas(call))
+    return _replicas(call)
 
 
-@REPLICA_ROUTES.route(
-    f"POST {endpoints.REPLICAS.path}/remove",
-    _OPERATE,
-    responds_with(ReplicaList),
-    body=(Media(JSON, RemovedReplica),),
-    problems=(400, 409, 413, 415, 503),
-)
-async def remove_replica(call: Call) -> web.Response:
+@REPLICA_ROUTES.post(endpoints.REMOVE_REPLICA, _OPERATE, problems=(409,))
+async def remove_replica(call: Call, removed: RemovedReplica) -> ReplicaList:
     """Takes a destroyed replica off the list (administrators only).
 
     The member then attests erasures without waiting for it.
     """
     require_administrator(call, "remove a replica")
-    removed = from_document(RemovedReplica, await read_document(call.request))
     await call.request.app[REPLICAS].listing.remove(removed.number)
-    return call.reply(_replicas(call))
+    return _replicas(call)
 
 
 def _replicas(call: Call) -> ReplicaList:

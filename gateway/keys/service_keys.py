@@ -9,10 +9,9 @@ import threading
 from collections.abc import Callable
 from typing import TypeAlias
 
-from chain.codec import Record
 from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey
-from chain.types import Milliseconds, PrincipalId
+from client.models.gateway import KeysDocument
 from client.wallets.key_replacement import (
     activate_organization_key,
     activate_pending_keys,
@@ -33,19 +32,6 @@ from node.backend import Busy
 
 UpdateWallet: TypeAlias = Callable[[Callable[[Wallet], Wallet]], Wallet]
 """A blocking function that durably changes the service wallet and returns the new wallet."""
-
-
-class KeysDocument(Record, frozen=True):
-    """The status of the gateway's keys: whether it has those that the ledger lists, and when the
-    organization key was last replaced. `overlap` is true during the transition in which new data
-    may still be sealed to the old organization key."""
-
-    service: PrincipalId
-    has_service_key: bool
-    has_organization_key: bool
-    replaced_ms: Milliseconds | None
-    overlap_until_ms: Milliseconds | None
-    overlap: bool
 
 
 class ServiceKeys:

@@ -11,9 +11,9 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from chain.codec import Record
-from chain.types import MILLISECONDS_MAX, PrincipalId, RecordId
+from chain.types import MILLISECONDS_MAX
 from client.bundle import objects_at
+from client.models.repairs import DoubtfulRecord, NamedPatient
 from gateway.core.chain import Chain
 from gateway.core.errors import Denied, Erased, TooLarge
 from gateway.fhir.demographics import demographics_of, format_number
@@ -39,24 +39,6 @@ from ledger.state import DecodedState
 _READ_AT_ONCE: Final = 128
 _TAGS: Final = ("meta.tag",)
 _Version = tuple[bytes, RecordEntry]
-
-
-class NamedPatient(Record, frozen=True):
-    """A patient whom a write named, with their patient numbers as `system|value`."""
-
-    patient: PrincipalId
-    numbers: tuple[str, ...]
-
-
-class DoubtfulRecord(Record, frozen=True):
-    """A record that may be filed with the wrong person. `named` has each patient that one of its
-    versions was written for, and is empty if that is unknown. `type` is null if the record is too
-    large to examine, or the caller may not read it."""
-
-    record: RecordId
-    type: str | None
-    written_ms: int
-    named: tuple[NamedPatient, ...]
 
 
 class _Repeat(NamedTuple):

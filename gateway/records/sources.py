@@ -9,8 +9,6 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from chain.codec import Record
-from chain.types import RecordId
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName
 from client.crypto.sealing import PrivateKey
@@ -36,27 +34,6 @@ class SourceMessage(NamedTuple):
 
     sender: str
     data: bytes
-
-
-class RejectedSource(Record, frozen=True):
-    """A stored message that cannot be mapped now, and the error code that a sender would get."""
-
-    id: RecordId
-    code: str
-
-
-class Remapped(Record, frozen=True):
-    """The outcome of mapping a patient's messages again. `messages` were mapped, and `missing` ones
-    are erased or were not kept. `changed` lists the records that were updated or created, and
-    `skipped` those that the remaining messages do not fully explain. `left_out` counts the new
-    resources that were not created because they could be outdated or duplicates."""
-
-    messages: int
-    missing: int
-    changed: tuple[RecordId, ...]
-    skipped: tuple[RecordId, ...]
-    left_out: int
-    rejected: tuple[RejectedSource, ...]
 
 
 class Sources:

@@ -1,12 +1,8 @@
 """The file in which a development node keeps the time that its clock has skipped."""
 
 from pathlib import Path
-from typing import Final
 
-from chain.types import DAY_MS
 from node.operator.directory import Directory
-
-ADVANCED_MS_MAX: Final = 36_500 * DAY_MS
 
 
 def advanced_path(directory: Directory) -> Path:

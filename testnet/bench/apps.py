@@ -1,6 +1,5 @@
 """Connects a made-up app to patients, with the steps that a browser would take."""
 
-import json
 import os
 from base64 import urlsafe_b64encode
 from collections.abc import AsyncIterator, Sequence
@@ -12,9 +11,10 @@ from urllib.parse import parse_qsl
 
 from aiohttp import ClientSession
 
+from client import endpoints
 from client.api import Client
 from client.builder import Provision
-from client.transport import Request
+from client.models.gateway import ApproveApp
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import TOKEN_PATH
 from node.operator.directory import APPS_FILE
@@ -79,14 +79,12 @@ async def _connect(
     builder = Member.of(testnet, name).builder(patient)
     terms = Provision(purposes=("PATRQT",))
     consent = builder.grant_consent(patient.principal, app.principal, terms)
-    body = json.dumps({"consent": consent.hex()}).encode()
-    path, headers = f"/v1/app-requests/{request}/approval", {"Content-Type": "application/json"}
     async with operating(testnet, name, WAIT_S, patient) as transport:
         await Client(transport).commit(builder)
-        approved = (await transport.call(Request("POST", path, {}, body, headers))).document()
+        approved = await Client(transport).post(endpoints.APPROVE_APP, ApproveApp(consent), request)
 
     form = client | {"grant_type": "authorization_code", "code_verifier": verifier}
-    form["code"] = _parameter(approved["redirect"], "code")
+    form["code"] = _parameter(approved.redirect, "code")
     async with session.post(TOKEN_PATH, data=form) as response:
         granted = await response.json()
     return ConnectedApp(session, granted["patient"], granted["access_token"])

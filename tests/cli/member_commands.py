@@ -19,7 +19,15 @@ import uvloop
 from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
 from chain.transport import transport_certificate
 from cli.keys import invitations
-from client.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
+from client.cosigning import (
+    ADD_CARD,
+    ADD_SIGNATURE,
+    Cosignature,
+    Cosigning,
+    CosigningApi,
+    fingerprint,
+    signed_bytes,
+)
 from client.crypto.sealing import new_private_key
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
@@ -248,11 +256,11 @@ class MemberCommands:
 
         class Cosigner(CosigningApi):
             async def read(self) -> Cosigning:
-                await self.post("card", card(wallet))
+                await self.post(ADD_CARD, card(wallet))
                 found = await super().read()
                 if found.draft is not None:
                     signature = wallet.signing_key.sign_raw(signed_bytes(found, found.draft))
-                    await self.post("signature", Cosignature(signature))
+                    await self.post(ADD_SIGNATURE, Cosignature(signature))
                 return await super().read()
 
         with pytest.MonkeyPatch.context() as patch:

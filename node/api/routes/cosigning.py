@@ -6,21 +6,23 @@ signature. A step can be repeated only with the same content.
 """
 
 import secrets
-from collections.abc import Callable
 from typing import Final
 
 from aiohttp import web
 from msgspec.structs import replace
 
-from chain.codec import Record
-from chain.document import from_document
 from chain.errors import Rejected
 from chain.genesis import GenesisPrincipal
 from chain.keys import check_encryption_key, check_public_key, check_suite, verify
 from client import endpoints
 from client.cosigning import (
+    ADD_CARD,
+    ADD_DRAFT,
+    ADD_SIGNATURE,
+    CANCEL,
+    INVITE,
     JOIN_PAGE,
-    PATH,
+    SESSION,
     Cosignature,
     Cosigning,
     Draft,
@@ -37,43 +39,34 @@ from ledger.identity.patients import REGISTRAR_KINDS, check_hospital
 from ledger.schema.consent import APPOINTMENT, ProxyAppoint
 from ledger.schema.identity_change import IDENTITY_CHANGE
 from ledger.state import StateReader, decoded
-from node.api.auth.access import PUBLIC, SUBMITTERS, Access
+from node.api.auth.access import PUBLIC, SUBMITTERS
 from node.api.routes.blocks import prove_time
-from node.api.server.bodies import read_document
-from node.api.server.calls import JSON, Call
+from node.api.server.calls import Call
 from node.api.server.limits import COSIGNING_LIFE_MS
 from node.api.server.paging import read_state
 from node.api.server.parameters import identifier
 from node.api.server.problems import Problem
-from node.api.server.routing import Media, Respond, Router, responds_with
+from node.api.server.routing import Router, responds_with
 from storage.protocols import StateSnapshot
 
 ROUTES: Final = Router()
 CODE_BYTES: Final = 16
 _CODE: Final = identifier("code", CODE_BYTES, "the code of the co-signing session")
 _CHANGE: Final = identifier("change", 32, "the ID of the identity change in the co-signed draft")
-_PATH: Final = f"{PATH}/{{code}}"
-_SESSION: Final = responds_with(Cosigning)
 
 
-def _step(step: str, access: Access, body: type[Record]) -> Callable[[Respond], Respond]:
-    options = {"body": (Media(JSON, body),), "problems": (409, 422)}
-    return ROUTES.route(f"POST {_PATH}/{step}", access, _SESSION, _CODE, **options)
-
-
-@ROUTES.route(
-    f"POST {PATH}",
+@ROUTES.post(
+    INVITE,
     SUBMITTERS,
-    responds_with(Cosigning, "The session was opened; show its link to the co-signer", 201),
-    body=(Media(JSON, Invitation),),
+    status=201,
+    success="The session was opened; show its link to the co-signer",
     problems=(404, 409, 422),
 )
-async def open_cosigning(call: Call) -> web.Response:
+async def open_cosigning(call: Call, invitation: Invitation) -> Cosigning:
     """Invites another person's device to co-sign a patient's keys or a proxy appointment.
 
     Applies the ledger's rules up front, so that the other person does not create keys in vain.
     """
-    invitation = from_document(Invitation, await read_document(call.request))
     caller = call.authenticated
 
     def check(state: StateSnapshot) -> str:
@@ -110,11 +103,11 @@ async def open_cosigning(call: Call) -> web.Response:
         effective_ms=None,
     )
     call.api.cosignings.add(caller.party, opened, now_ms)
-    return call.reply(opened, 201)
+    return opened
 
 
-@ROUTES.route(f"GET {_PATH}", PUBLIC, _SESSION, _CODE)
-async def get_cosigning(call: Call) -> web.Response:
+@ROUTES.get(SESSION, PUBLIC, _CODE)
+async def get_cosigning(call: Call) -> Cosigning:
     """Returns the state of a co-signing session.
 
     Each device polls this route while it waits for the other. `effective_ms` is when the co-signed
@@ -124,8 +117,8 @@ async def get_cosigning(call: Call) -> web.Response:
     found = _found(call)
     if found.signature is not None:
         effective_ms = await read_state(call, lambda state: _effective_ms(state, found))
-        return call.reply(replace(found, effective_ms=effective_ms))
-    return call.reply(found)
+        return replace(found, effective_ms=effective_ms)
+    return found
 
 
 @ROUTES.get(endpoints.COSIGNING_TIME, PUBLIC, _CODE)
@@ -159,15 +152,14 @@ async def get_key_change(call: Call) -> web.Response:
     return call.reply(await read_state(call, outcome))
 
 
-@_step("card", PUBLIC, GenesisPrincipal)
-async def post_cosigning_card(call: Call) -> web.Response:
+@ROUTES.post(ADD_CARD, PUBLIC, _CODE, problems=(409, 422))
+async def post_cosigning_card(call: Call, card: GenesisPrincipal) -> Cosigning:
     """Adds the co-signer's card, with their public keys, to a co-signing session (step 1 of 3).
 
     Only the first card counts, so a bystander who scanned the code for joining the session cannot
     replace it unnoticed.
     """
     _found(call)
-    card = from_document(GenesisPrincipal, await read_document(call.request))
 
     def check(state: StateSnapshot) -> bool:
         check_public_key(card.signing_key, "signing_key")
@@ -177,13 +169,12 @@ async def post_cosigning_card(call: Call) -> web.Response:
     return _take(call, "card", card, enrolled=await read_state(call, check))
 
 
-@_step("draft", SUBMITTERS, Draft)
-async def post_cosigning_draft(call: Call) -> web.Response:
+@ROUTES.post(ADD_DRAFT, SUBMITTERS, _CODE, problems=(409, 422))
+async def post_cosigning_draft(call: Call, draft: Draft) -> Cosigning:
     """Adds the action that the co-signer is asked to sign to a co-signing session (step 2 of 3).
 
     The transaction's sender calls this after confirming the fingerprint of the co-signer's card.
     """
-    draft = from_document(Draft, await read_document(call.request))
     found = _found(call)
     if found.sender != call.authenticated.principal:
         raise _unknown()
@@ -198,11 +189,11 @@ async def post_cosigning_draft(call: Call) -> web.Response:
     return _take(call, "draft", draft)
 
 
-@_step("signature", PUBLIC, Cosignature)
-async def post_cosigning_signature(call: Call) -> web.Response:
+@ROUTES.post(ADD_SIGNATURE, PUBLIC, _CODE, problems=(409, 422))
+async def post_cosigning_signature(call: Call, body: Cosignature) -> Cosigning:
     """Adds the co-signer's signature to a co-signing session (step 3 of 3)."""
     found = _found(call)
-    signature = from_document(Cosignature, await read_document(call.request)).signature
+    signature = body.signature
     check_suite(signature, "body.signature")
 
     def verifies() -> bool:
@@ -221,15 +212,15 @@ async def post_cosigning_signature(call: Call) -> web.Response:
     return _take(call, "signature", signature)
 
 
-@ROUTES.route(f"POST {_PATH}/cancel", PUBLIC, _SESSION, _CODE)
-async def cancel_cosigning(call: Call) -> web.Response:
+@ROUTES.post_unread(CANCEL, PUBLIC, _CODE)
+async def cancel_cosigning(call: Call) -> Cosigning:
     """Ends a co-signing session. A fetched signature stays valid until its draft expires."""
     found = _found(call)
     call.api.cosignings.remove(found.code)
-    return call.reply(found)
+    return found
 
 
-def _take(call: Call, step: str, value: object, **more: bool) -> web.Response:
+def _take(call: Call, step: str, value: object, **more: bool) -> Cosigning:
     found = _found(call)
     if getattr(found, step) is None:
         found = replace(found, **{step: value}, **more)
@@ -241,7 +232,7 @@ def _take(call: Call, step: str, value: object, **more: bool) -> web.Response:
             f"this co-signing session already has a different {step}",
             fix="tell the other person, and start a new co-signing session",
         )
-    return call.reply(found)
+    return found
 
 
 def _effective_ms(state: StateReader, cosigning: Cosigning) -> int | None:

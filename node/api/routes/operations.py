@@ -117,8 +117,8 @@ async def get_time(call: Call) -> ChainTime:
     return ChainTime(header.height, header.timestamp_ms)
 
 
-@ROUTES.route("GET /v1/consensus", _OPERATE, responds_with(OBJECT))
-async def get_consensus(call: Call) -> web.Response:
+@ROUTES.get(endpoints.CONSENSUS, _OPERATE)
+async def get_consensus(call: Call) -> dict[str, Any]:
     """Returns the consensus state, including which votes are missing and why.
 
     `height` is the latest block and `next_height` the one being decided. Each of the `validators`
@@ -128,7 +128,7 @@ async def get_consensus(call: Call) -> web.Response:
     in English, and `statements` has each one's `code` and `values` for translation. `reasons` lists
     why this node is not ready.
     """
-    return call.reply(call.backend.consensus())
+    return call.backend.consensus()
 
 
 @ROUTES.get(endpoints.PEERS, _OPERATE)
@@ -258,20 +258,19 @@ async def get_token_of_member(call: Call) -> web.Response:
     return await sign_in(call)
 
 
-@ROUTES.route(
-    "POST /v1/gateway/reindex",
+@ROUTES.post_unread(
+    endpoints.REINDEX,
     _OPERATE,
-    responds_with(OBJECT),
     choice("wait", ("done", "started"), "done", "when to respond"),
-    problems=(404, 503),
+    problems=(404,),
 )
-async def reindex_gateway(call: Call) -> web.Response:
+async def reindex_gateway(call: Call) -> dict[str, Any]:
     """Rebuilds the gateway's indexes from the chain, or joins the rebuild that is running.
 
     The rebuild continues if the caller hangs up. `gateway.rebuild` in the status has its progress.
     """
     reindex = or_404(call.api.reindex, "gateway", "path")
-    return call.reply(await reindex(wait=call.arguments["wait"] == "done"))
+    return dict(await reindex(wait=call.arguments["wait"] == "done"))
 
 
 @ROUTES.route(

@@ -4,14 +4,17 @@ import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import wraps
+from types import NoneType
 from typing import Any, Final, Literal, TypeVar
 
 from aiohttp import web
 from msgspec import structs
 
-from client.endpoints import Endpoint
+from chain.document import from_document
+from client.endpoints import Endpoint, Operation
 from client.models.paging import GoodsReport
 from node.api.auth.access import Access
+from node.api.server.bodies import read_document
 from node.api.server.calls import JSON, MSGPACK, Call
 from node.api.server.paging import with_product_names
 from node.api.server.parameters import Parameter
@@ -20,6 +23,7 @@ from node.api.server.problems import Explain
 T = TypeVar("T")
 Handler = Callable[[Call], Awaitable[T]]
 Respond = Handler[web.StreamResponse]
+type BodyHandler[B, R] = Callable[[Call, B], Awaitable[R]]
 METHODS: Final = ("GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 Interface = Literal["fhir", "epcis"]
 """A standard API that the gateway serves, FHIR or EPCIS, each with its own error format."""
@@ -49,6 +53,8 @@ def responds_with(
     schema: Any, description: str = "Success", status: int = 200
 ) -> tuple[ResponseSpec, ...]:
     """Declares a response that is available as JSON and as MessagePack."""
+    if schema == dict[str, Any]:
+        schema = OBJECT
     return (ResponseSpec(status, description, (Media(JSON, schema), Media(MSGPACK, schema))),)
 
 
@@ -118,6 +124,48 @@ class Router(list[Route]):
 
             responses = responds_with(endpoint.response)
             self.route(f"GET {endpoint.path}", access, responses, *parameters, **options)(respond)
+            return handler
+
+        return register
+
+    def post[B, R](
+        self, operation: Operation[B, R], access: Access, *parameters: Parameter, **options: Any
+    ) -> Callable[[BodyHandler[B, R]], BodyHandler[B, R]]:
+        """Returns a decorator that registers a POST handler for `operation`, which defines the path
+        and the types for both client and server. The handler gets the decoded body."""
+
+        def register(handler: BodyHandler[B, R]) -> BodyHandler[B, R]:
+            @wraps(handler)
+            async def with_body(call: Call) -> R:
+                document = await read_document(call.request)
+                return await handler(call, from_document(operation.body, document))
+
+            self.post_unread(operation, access, *parameters, **options)(with_body)
+            return handler
+
+        return register
+
+    def post_unread[R](
+        self,
+        operation: Operation[Any, R],
+        access: Access,
+        *parameters: Parameter,
+        status: int = 200,
+        success: str = "Success",
+        **options: Any,
+    ) -> Callable[[Handler[R]], Handler[R]]:
+        """Works like `post`, for a handler that has no body to read, or reads it in its own way.
+        `success` describes the response with the HTTP `status`."""
+
+        def register(handler: Handler[R]) -> Handler[R]:
+            @wraps(handler)
+            async def respond(call: Call) -> web.StreamResponse:
+                return call.reply(await handler(call), status)
+
+            line = f"POST {operation.path}"
+            responses = responds_with(operation.response, success, status)
+            body = () if operation.body is NoneType else (Media(JSON, operation.body),)
+            self.route(line, access, responses, *parameters, body=body, **options)(respond)
             return handler
 
         return register

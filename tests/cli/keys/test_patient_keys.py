@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from cli.keys.cosign import sign_draft
-from client.cosigning import Draft
+from client.cosigning import ADD_CARD, Draft
 from client.errors import WalletError
 from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import card, new_wallet, save_wallet
@@ -149,4 +149,4 @@ async def test_draft_with_another_key_or_a_distant_expiry_is_not_signed(
     opened = Mock(purpose="patient.activate", patient=wallet.principal)
     with pytest.raises(OperatorError, match=error):
         await sign_draft(remote, opened, wallet, confirm=False)
-    remote.post.assert_awaited_once_with("card", card(wallet))
+    remote.post.assert_awaited_once_with(ADD_CARD, card(wallet))
