@@ -262,10 +262,6 @@ class Network:
         throttle = self._peers[member].throttle
         throttle.set(is_silent=fault.state == "silent", bytes_per_s=fault.bytes_per_s)
 
-    def heal(self) -> None:
-        """Removes all simulated faults."""
-        self.set_faults(())
-
     # Members.
 
     def _add(self, address: PeerAddress) -> _Peer:

@@ -65,8 +65,8 @@ async def test_both_sides_keep_the_same_of_two_crossing_dials(harness):
         alice.network.cut({"bob"})
         bob.network.cut({"alice"})
         ended = len(alice.events.downs)
-        bob.network.heal()
-        alice.network.heal()
+        bob.network.set_faults(())
+        alice.network.set_faults(())
         await async_until(lambda: alice.sees("bob") == bob.sees("alice") == BOTH)
         for channel in BOTH:
             await delivered(alice, bob, b"%d" % round_, channel)
@@ -143,7 +143,7 @@ async def test_cut_blocks_both_directions_until_healed(harness):
     await async_until(lambda: "hello.cut" in (bob.view("alice").last_error or ""))
     assert alice.sees("bob") == ()
     assert alice.sees("carol") == BOTH
-    alice.network.heal()
+    alice.network.set_faults(())
     await async_until(lambda: alice.sees("bob") == BOTH and bob.sees("alice") == BOTH)
     assert not alice.view("bob").cut
 
@@ -188,7 +188,7 @@ async def test_replaced_certificate_is_accepted_until_the_overlap_ends(harness, 
     assert alice.sees("bob") == BOTH, "the node must get the block with its own announcement"
     bob.network.cut(["alice"])
     await async_until(lambda: alice.sees("bob") == ())
-    bob.network.heal()
+    bob.network.set_faults(())
     await async_until(lambda: alice.sees("bob") == bob.sees("alice") == BOTH)
 
     if ending == "time":
@@ -287,7 +287,7 @@ async def test_latency_spares_other_links_and_healing_releases_the_delayed_frame
     alice.send("carol", b"1")
     await async_until(lambda: carol.payloads == [b"1"])
     assert bob.payloads == []
-    alice.network.heal()
+    alice.network.set_faults(())
     alice.send("bob", b"2")
     await async_until(lambda: bob.payloads == [b"1", b"2"])
 
@@ -299,7 +299,7 @@ async def test_a_short_silence_in_one_direction_loses_no_frame(harness):
     bob.send("alice", b"2")
     await async_until(lambda: alice.payloads == [b"2"])
     assert bob.payloads == []
-    alice.network.heal()
+    alice.network.set_faults(())
     await async_until(lambda: bob.payloads == [b"1"])
     assert bob.events.downs == []
 
@@ -312,8 +312,8 @@ async def test_a_peer_must_time_out_on_a_silent_link(harness):
     bob.now_s += 60
     await async_until(lambda: not bob.sees("alice") and not alice.sees("bob"))
     assert bob.view("alice").last_error == "silent"
-    bob.network.heal()
-    alice.network.heal()
+    bob.network.set_faults(())
+    alice.network.set_faults(())
     await async_until(lambda: len(bob.sees("alice")) == 2)
 
 
@@ -326,7 +326,7 @@ async def test_a_rate_limit_holds_a_large_frame_until_it_is_lifted(harness):
     alice.send("carol", bytes(2 << 20))
     await async_until(lambda: carol.payloads)
     assert len(bob.payloads) == 1
-    alice.network.heal()
+    alice.network.set_faults(())
     await async_until(lambda: len(bob.payloads) == 2)
 
 

@@ -11,7 +11,6 @@ from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 from chain.codec import Record
 from chain.document import from_document
 from chain.peers import REPLICAS_MAX, replica_of
-from chain.types import MemberId
 from chain.validators import VALIDATORS_MAX
 from client import endpoints
 from client.models.node import (
@@ -42,8 +41,6 @@ from node.api.server.problems import Problem
 from node.api.server.routing import OBJECT, TEXT, Media, Router, responds_as, responds_with
 from node.blocks.authentication import signing_payload
 from p2p.faults import LinkFault
-from p2p.limits import LATENCY_MS_MAX
-from p2p.network import Network
 
 ROUTES: Final = Router()
 _OPERATE: Final = scoped(Scope.NODE_OPERATE)
@@ -73,20 +70,6 @@ _FOR_APPS: Final = {
     ),
 }
 """The fields that a node with a gateway adds to its SMART configuration."""
-
-
-class CutLinks(Record, frozen=True):
-    """A request to simulate a network partition on a development node, by disconnecting it from the
-    members in `cut`."""
-
-    cut: Annotated[tuple[MemberId, ...], Meta(max_length=VALIDATORS_MAX)]
-
-
-class DelayLinks(Record, frozen=True):
-    """A request to a development node to delay everything that it sends to `members`."""
-
-    members: Annotated[tuple[MemberId, ...], Meta(max_length=VALIDATORS_MAX)]
-    latency_ms: Annotated[int, Meta(ge=0, le=LATENCY_MS_MAX)]
 
 
 class NodeFaults(Record, frozen=True):
@@ -273,38 +256,6 @@ async def reindex_gateway(call: Call) -> dict[str, Any]:
     return dict(await reindex(wait=call.arguments["wait"] == "done"))
 
 
-@ROUTES.route(
-    "POST /v1/dev/links",
-    _OPERATE,
-    responds_with(CutLinks),
-    body=(Media(JSON, CutLinks),),
-    problems=(404, 422),
-    development=True,
-)
-async def cut_links(call: Call) -> web.Response:
-    """Disconnects from the given members, to simulate a network partition."""
-    links = from_document(CutLinks, await read_document(call.request))
-    _check_peers(call, links.cut, "cut")
-    _network(call).cut(links.cut)
-    return call.reply(links)
-
-
-@ROUTES.route(
-    "POST /v1/dev/links/latency",
-    _OPERATE,
-    responds_with(DelayLinks),
-    body=(Media(JSON, DelayLinks),),
-    problems=(404, 422),
-    development=True,
-)
-async def delay_links(call: Call) -> web.Response:
-    """Delays messages to the given members, to simulate slow links. Other links are unchanged."""
-    links = from_document(DelayLinks, await read_document(call.request))
-    _check_peers(call, links.members, "members")
-    _network(call).delay(links.members, links.latency_ms / 1_000)
-    return call.reply(links)
-
-
 @ROUTES.route("GET /v1/dev/faults", _OPERATE, responds_with(PendingFaults), development=True)
 async def get_faults(call: Call) -> web.Response:
     """Returns whether the response to the next successful write will be lost."""
@@ -322,29 +273,16 @@ async def get_faults(call: Call) -> web.Response:
 async def set_faults(call: Call) -> web.Response:
     """Replaces the node's simulated faults."""
     faults = from_document(NodeFaults, await read_document(call.request))
-    _check_peers(call, tuple(link.member for link in faults.links), "links")
-    _network(call).set_faults(faults.links)
+    _check_peers(call, faults.links)
+    or_404(call.api.network, "peer network", "path").set_faults(faults.links)
     if faults.lose_response is not None:
         LOST_RESPONSE.is_pending = faults.lose_response
     return call.reply(faults)
 
 
-def _network(call: Call) -> Network:
-    return or_404(call.api.network, "peer network", "path")
-
-
-def _check_peers(call: Call, members: tuple[str, ...], field: str) -> None:
+def _check_peers(call: Call, links: tuple[LinkFault, ...]) -> None:
     peers = {peer["member"] for peer in call.backend.peers()}
-    for index, member in enumerate(members):
+    for index, link in enumerate(links):
         # Another member's replica is a peer only while it is connected.
-        if member not in peers and replica_of(member) == 0:
-            raise Problem(422, "links.no_peer", "no peer has this name", field=f"{field}[{index}]")
-
-
-@ROUTES.route(
-    "DELETE /v1/dev/links", _OPERATE, responds_with(CutLinks), problems=(404,), development=True
-)
-async def heal_links(call: Call) -> web.Response:
-    """Removes all faults of links that were set through the API."""
-    _network(call).heal()
-    return call.reply(CutLinks(()))
+        if link.member not in peers and replica_of(link.member) == 0:
+            raise Problem(422, "links.no_peer", "no peer has this name", field=f"links[{index}]")

@@ -65,7 +65,7 @@ def test_a_recovering_node_serves_nothing_about_patients_or_goods():
     served = {route.path for route in routes if not serves_data(route.path, route.access)}
     assert served == {
         *("/metrics", "/v1/activity", "/v1/consensus", "/v1/evidence", "/v1/peers"),
-        *("/v1/readiness", "/v1/status", "/v1/dev/links", "/v1/dev/links/latency"),
+        *("/v1/readiness", "/v1/status"),
         *("/v1/dev/clock", "/v1/dev/faults", "/v1/replicas", "/v1/replicas/remove"),
         *("/v1/blocks", "/v1/blocks/{block}", "/v1/chain", "/v1/genesis", "/v1/history/{height}"),
         *("/v1/members", "/v1/time", "/v1/time/proof"),

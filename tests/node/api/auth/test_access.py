@@ -303,12 +303,11 @@ async def test_links_are_cut_in_development_only(
     node: Node, consortium: Consortium, tmp_path: Path
 ) -> None:
     operator = node.cast.administrator
-    unknown = await node.ask("POST", "/v1/dev/links", wallet=operator, json={"cut": ["nobody"]})
-    assert (unknown.status, unknown.document["field"]) == (422, "cut[0]")
-    for members, ms, field in ((["nobody"], 1, "members[0]"), ([], 5_001, "latency_ms")):
-        body = {"members": members, "latency_ms": ms}
-        reply = await node.ask("POST", "/v1/dev/links/latency", wallet=operator, json=body)
-        assert reply.document["field"] == field
+    for latency_ms, status, field in ((1, 422, "links[0]"), (5_001, 400, "links[0].latency_ms")):
+        link = {"member": "nobody", "state": "cut", "latency_ms": latency_ms, "bytes_per_s": None}
+        body = {"links": [link], "lose_response": None}
+        reply = await node.ask("PUT", "/v1/dev/faults", wallet=operator, json=body)
+        assert (reply.status, reply.document["field"]) == (status, field)
     solo = Solo(consortium, tmp_path / "other", Clock())
     app = make_app(solo, development=False, clock=Clock())
     assert not any(each.canonical.startswith("/v1/dev/") for each in app.router.resources())
