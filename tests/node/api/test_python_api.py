@@ -20,7 +20,11 @@ def test_every_exported_name_is_the_one_that_type_checkers_see() -> None:
     source = Path(medlock.__file__).read_text("utf-8")
     typed: dict[str, object] = {}
     exec(
-        "\n".join(re.findall(r"^    (from \S+ import (?:\([^)]*\)|.*))$", source, re.MULTILINE)),
+        "\n".join(
+            re.findall(
+                r"^lazy (from (?!medlock)\S+ import (?:\([^)]*\)|.*))$", source, re.MULTILINE
+            )
+        ),
         {},
         typed,
     )
