@@ -224,7 +224,7 @@ def _bytes_from(document: Any, *, hexadecimal: bool, field: str) -> bytes:
 
 
 def _base64url(value: bytes) -> str:
-    return base64.urlsafe_b64encode(value).rstrip(b"=").decode()
+    return base64.urlsafe_b64encode(value, padded=False).decode()
 
 
 def _unbase64url(text: str) -> bytes:

@@ -8,7 +8,7 @@ import os
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -23,8 +23,6 @@ from node.operator.config import split_address
 from node.operator.directory import Directory, describe_invalid, read_genesis, read_members
 from node.operator.errors import InvalidArgument, VerificationFailed
 
-Command = TypeVar("Command", bound=Callable[..., Any])
-R = TypeVar("R")
 DURATION_S_MAX: Final = 86_400
 FILE: Final = click.Path(path_type=Path, dir_okay=False)
 FILE_OR_STDIN: Final = click.Path(path_type=Path, dir_okay=False, allow_dash=True)
@@ -70,7 +68,9 @@ def own_file(_context: click.Context, _option: click.Parameter, path: Path | Non
     return path
 
 
-def path_option(*names: str, **settings: Any) -> Callable[[Command], Command]:
+def path_option[Command: Callable[..., Any]](
+    *names: str, **settings: Any
+) -> Callable[[Command], Command]:
     """Declares an option for a path. `--dir` rejects another user's directory."""
     if "--dir" in names:
         settings["callback"] = _own_directory
@@ -85,7 +85,7 @@ output_option = click.option(
 )
 
 
-def require(
+def require[R](
     test: Callable[[dict[str, Any]], object], cause: str, fix: str | None = None
 ) -> Callable[[Callable[..., R]], Callable[..., R]]:
     """Returns a command decorator that calls `test` with the command's parsed arguments, by name.
@@ -155,7 +155,7 @@ def _read_history(path: Path) -> HistoryProof:
         raise VerificationFailed(cause, fix=fix, origin=error) from None
 
 
-def directory_instead(of: str) -> Callable[[Command], Command]:
+def directory_instead[Command: Callable[..., Any]](of: str) -> Callable[[Command], Command]:
     """Declares `--dir`, which lets the user give a node directory instead of a file in it. `of` is
     the name of the file's argument or option, for the help text."""
     text = f"A node's directory, to use instead of {of}."

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import aiohttp
 import click
@@ -28,7 +28,6 @@ from testnet.state import DEFAULT_DIRECTORY, PASSPHRASE, Testnet, is_testnet, lo
 
 TIMEOUT_S_DEFAULT: Final = 30.0
 _LOOPBACK_FOR: Final = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]"}  # noqa: S104 - not bound here
-R = TypeVar("R")
 OwnWallet = Literal["service", "administrator"]
 OWN_WALLETS: Final = {"service": SERVICE_WALLET, "administrator": ADMINISTRATOR_WALLET}
 """The wallet files in a node's directory, by the name that `--as` accepts for each."""
@@ -102,7 +101,7 @@ class Endpoint:
     def connect(self) -> AbstractAsyncContextManager[tuple[Client, Transport]]:
         return self.address.connect(self.unlocked.wallet)
 
-    def call(self, request: Callable[[Client], Awaitable[R]]) -> R:
+    def call[R](self, request: Callable[[Client], Awaitable[R]]) -> R:
         """Connects to the node, calls `request` with the API client, and returns its result."""
 
         async def connected() -> R:

@@ -11,14 +11,13 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, TextIO
+from typing import Any, Final, TextIO
 
 import click
+lazy from rich.console import Console
+lazy from rich.progress import Progress, TaskID
 
 from node.operator.errors import OperatorError
-
-if TYPE_CHECKING:
-    from rich.progress import Progress, TaskID
 
 SHOW_PROGRESS_AFTER_S: Final = 2.0
 _LAST_SECOND: Final = 253_402_300_799
@@ -200,8 +199,6 @@ class Bar:
         return sys.stderr.isatty() and time.monotonic() - self._started_s > SHOW_PROGRESS_AFTER_S
 
     def _show(self) -> None:
-        from rich.console import Console  # noqa: PLC0415 - slow to import and rarely needed
-        from rich.progress import Progress  # noqa: PLC0415
 
         self._bar = Progress(console=Console(stderr=True), transient=True)
         self._bar.start()

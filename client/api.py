@@ -18,7 +18,7 @@ from functools import partial
 from hashlib import sha256
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Final, Literal, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Literal, Protocol, TypeAlias
 from urllib.parse import parse_qs, quote, urlencode, urlsplit
 
 import aiohttp
@@ -92,10 +92,6 @@ class _Paginated(Protocol):
     def next(self) -> str | int | None: ...
 
 
-T = TypeVar("T")
-P = TypeVar("P", bound=_Paginated)
-
-
 class Submitted(TransactionStatus, frozen=True):
     """The outcome of a submission, with the receipt if the transaction is committed."""
 
@@ -144,7 +140,7 @@ class Client:
         self.report: Callable[[str], None] = lambda _: None
         """Receives sentences for the user, such as where a read was logged."""
 
-    async def get(self, endpoint: Endpoint[T], *path: Argument, **query: Argument | None) -> T:
+    async def get[T](self, endpoint: Endpoint[T], *path: Argument, **query: Argument | None) -> T:
         """Sends a GET request to `endpoint`, one of `client.endpoints`, and returns the decoded
         response.
 
@@ -164,7 +160,7 @@ class Client:
         response = await self.post_json(url, to_document(body), _query_of(query))
         return decode(operation.response, response)
 
-    async def find(self, endpoint: Endpoint[T], *path: Argument) -> T | None:
+    async def find[T](self, endpoint: Endpoint[T], *path: Argument) -> T | None:
         """Works like `get`, but returns None for an entry that the node does not know, even if the
         node may be behind. It is for lookups without which the caller can safely go on."""
         request = Request("GET", _url_of(endpoint, path), headers={BEHIND_HEADER: "true"})
@@ -176,7 +172,7 @@ class Client:
             return None
         return decode(endpoint.response, response.document())
 
-    async def pages(
+    async def pages[P: _Paginated](
         self, endpoint: Endpoint[P], cursor: str, *path: Argument, **query: Argument | None
     ) -> AsyncIterator[P]:
         """Yields every page of `endpoint`. `cursor` names the query argument that picks a page."""
@@ -194,7 +190,7 @@ class Client:
                 raise unusable("the node returned the pages of a list out of order")
             previous = following
 
-    async def items(
+    async def items[T](
         self, listing: Listing[T], *path: Argument, **query: Argument | None
     ) -> AsyncIterator[T]:
         """Yields every item of the paginated endpoint `listing`. Positional arguments fill the
@@ -363,7 +359,7 @@ class Client:
         checkpoint = Checkpoint(genesis.hash, tip.header, tip.certificate, tip.lineage, recoveries)
         return MemberList(checkpoint, await self.members())
 
-    async def value(self, key: bytes, codec: Codec[T]) -> T | None:
+    async def value[T](self, key: bytes, codec: Codec[T]) -> T | None:
         """Returns the value of the state `key`, decoded with `codec`, or None if it is absent.
         Trusts the node instead of verifying a proof."""
         try:
@@ -593,7 +589,7 @@ class Client:
 
     async def user_name(self, access: bytes) -> str | None:
         """Asks a privacy officer's gateway for the user for whom a service made an `access`."""
-        fhir_id = b64encode(access, b"-.").decode().rstrip("=")
+        fhir_id = b64encode(access, b"-.", padded=False).decode()
         event = await self.get_json(f"/fhir/R4/AuditEvent/{fhir_id}")
         return next((agent.get("name") for agent in event["agent"] if "altId" in agent), None)
 

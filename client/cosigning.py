@@ -12,7 +12,7 @@ from collections.abc import Callable
 from hashlib import sha256
 from textwrap import wrap
 from types import NoneType
-from typing import Final, Literal, TypeAlias, TypeVar
+from typing import Final, Literal, TypeAlias
 
 from chain.codec import Record
 from chain.genesis import GenesisPrincipal
@@ -28,7 +28,6 @@ from ledger.ids import owner_of
 from ledger.schema.consent import ProxyAppoint, ProxyKeys
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 
-T = TypeVar("T")
 PATH: Final = "/v1/cosignings"
 JOIN_PAGE: Final = "/#/account/join?"
 POLL_S: Final = 0.25
@@ -152,7 +151,7 @@ class CosigningApi:
         """Returns the proven block time of the network `genesis_hash`, or raises `NotVerified`."""
         return verify_time(await self._api.get(endpoints.COSIGNING_TIME, self._code), genesis_hash)
 
-    async def wait_for(self, part: Callable[[Cosigning], T | None]) -> T:
+    async def wait_for[T](self, part: Callable[[Cosigning], T | None]) -> T:
         """Polls the co-signing session until `part(session)` is not None, and returns that
         value."""
         deadline_s = time.monotonic() + STEP_S_MAX

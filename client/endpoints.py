@@ -6,7 +6,7 @@ access rule in `node.api.routes`, the OpenAPI document is generated from those r
 """
 
 from types import NoneType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from chain.genesis import Genesis, GenesisPrincipal
 from chain.history import HistoryProof
@@ -36,8 +36,6 @@ from ledger.schema.quality import RecallEntry, VerificationEntry
 from ledger.schema.record import RecordEntry
 from ledger.schema.supply_fields import SupplyId
 
-T = TypeVar("T")
-
 
 class Endpoint[T]:
     """A path, with placeholders in braces, and the type that `GET` returns for it. `has_proof` is
@@ -50,7 +48,7 @@ class Endpoint[T]:
         self.response = response
 
 
-class Listing(Endpoint[Page[T]]):
+class Listing[T](Endpoint[Page[T]]):
     """An API endpoint that returns a paginated list of values of the type `item`."""
 
     def __init__(self, path: str, item: type[T], page: Any = Page) -> None:

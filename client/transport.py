@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from http import HTTPStatus
 from ipaddress import ip_address
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 from urllib.parse import urlencode
 
 import aiohttp
@@ -43,7 +43,6 @@ from client.wire import (
 )
 from limits.progress import BYTES_PER_S_MIN
 
-T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.client")
 RESPONSE_BYTES_MAX: Final = 16 << 20
 DOWNLOAD_BYTES_MAX: Final = sealed_size(CONTENT_BYTES_MAX)
@@ -196,7 +195,7 @@ class Transport:
         sign_in = partial(self._sign_in, *self._identity, scope=scope)
         return (await self._with_retries(sign_in))[0]
 
-    async def _with_retries(self, attempt: Callable[[float], Awaitable[T]]) -> tuple[T, int]:
+    async def _with_retries[T](self, attempt: Callable[[float], Awaitable[T]]) -> tuple[T, int]:
         """Calls `attempt(deadline)` until it succeeds. Returns its result and the attempt count.
 
         If the deadline cuts off the last attempt, raises the previous, more informative error.

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -62,7 +62,6 @@ from ledger.schema.fields import Effect, Purpose
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX, RecallClass
 
-T = TypeVar("T")
 _LEFT_OUT: Final[Mapping[LinkStatus, str]] = {
     "governed": "staff list each ID separately",
     "waiting": "its merge or the patient's first keys are not final yet",
@@ -250,7 +249,7 @@ class WalletClient(Client):
         )
         return Content(opened.content)
 
-    async def person_items(
+    async def person_items[T](
         self, listing: endpoints.Listing[T], patient: bytes
     ) -> list[tuple[bytes, T]]:
         """Returns (ID, item) pairs from `listing` for `patient` and their linked IDs: those that

@@ -51,7 +51,7 @@ SUBMISSION: Final = Codec[Submission](Submission, name="submission", bytes_max=S
 
 def to_base64url(raw: bytes) -> str:
     """Encodes bytes as base64url without padding, which JSON uses for all bytes except IDs."""
-    return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
+    return base64.urlsafe_b64encode(raw, padded=False).decode()
 
 
 def from_base64url(text: object, field: str) -> bytes:

@@ -7,7 +7,7 @@ the same bytes, with the same error.
 from collections.abc import Sequence
 from functools import cache
 from types import UnionType
-from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin
 
 from msgspec import defstruct, field, structs
 
@@ -20,7 +20,6 @@ from ledger.schema.fields import BasisKind, Deferred
 from ledger.schema.goods import EventStrike
 from ledger.schema.quality import RecallMatch
 
-T = TypeVar("T")
 ADDITIONS: Final[dict[int, tuple[object, ...]]] = {
     2: (
         EventStrike,
@@ -55,7 +54,7 @@ def in_version[T](codec: Codec[T], version: int) -> Codec[T]:
     return codec if shape == codec.shape else _EarlierCodec(codec, shape)
 
 
-class _EarlierCodec(Codec[T]):
+class _EarlierCodec[T](Codec[T]):
     """Checks input against an earlier `shape`, and returns instances of the current types."""
 
     def __init__(self, current: Codec[T], shape: Any) -> None:

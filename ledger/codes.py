@@ -4,7 +4,6 @@ Results on the chain contain only the code and the field path.
 """
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage, MedlockError, Rejected
@@ -16,7 +15,7 @@ from ledger.identity.recovery_codes import RECOVERY_REJECTIONS
 from ledger.supply.codes import SUPPLY_REJECTIONS
 from ledger.supply.view_codes import VIEW_CODES
 
-_RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
+_RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = frozendict(
     {
         "access.basis_not_active": Explanation(
             "The consent, emergency or other basis that the access cites does not currently "
@@ -615,7 +614,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
 )
 """Explanations for the rejection codes of the rules for patient records, consent and care."""
 
-REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
+REJECTIONS: Final[Mapping[str, Explanation]] = frozendict(
     dict(
         sorted(
             {
@@ -631,7 +630,7 @@ REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     )
 )
 
-INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
+INVALID: Final[Mapping[str, Explanation]] = frozendict(
     {
         "access.foreign_record": Explanation(
             (

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from prometheus_client import CollectorRegistry
 
@@ -26,7 +26,6 @@ from storage.protocols import StateSnapshot, Store
 from supply_view.answers.findings import Finding
 from supply_view.snapshot import Snapshot
 
-T = TypeVar("T")
 CONFIRM_TRIES_MAX: Final = 5
 """How many times a request asks the validators to confirm that this node has every block, before it
 treats the node as behind. Each attempt waits up to one second."""
@@ -180,7 +179,7 @@ class Backend(Protocol):
     def fresh(self, height: int) -> FreshBlock | None:
         """Returns the block at `height` if it is recent enough to be cached, otherwise None."""
 
-    async def read_goods(
+    async def read_goods[T](
         self, read: Callable[[Snapshot, StateSnapshot], T], *, wait_s: float = VIEW_WAIT_S
     ) -> T:
         """Calls `read` in a worker thread, with the supply view and a state that is no older.
@@ -209,7 +208,7 @@ class Backend(Protocol):
         missing attachment may be lost at every node, and must not block other reads.
         """
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         """Runs blocking storage or cryptographic work in a worker thread."""
 
     def reading(self, hashes: Iterable[bytes]) -> AbstractContextManager[None]:

@@ -1,7 +1,8 @@
 """The pytest plugin that provides `medlock_simulation`. See docs/simulator-api.md.
 
 pytest loads this module in every project that has Medlock installed, so it must not import anything
-heavy or affect tests that do not use the fixture.
+heavy or affect tests that do not use the fixture. It reads every name in a plugin, and so would
+resolve a lazy import at once.
 """
 
 from __future__ import annotations
@@ -89,8 +90,8 @@ def _driven(test: Callable[..., Any]) -> Callable[..., None]:
 @pytest.fixture
 def medlock_simulation(request: pytest.FixtureRequest) -> Iterator[AsyncSimulation]:
     """Provides a simulated network whose nodes are all running and connected."""
-    from simulator.async_simulation import AsyncSimulation  # noqa: PLC0415 - slow to import
-    from simulator.pytest_marker import marker_options  # noqa: PLC0415 - slow to import
+    from simulator.async_simulation import AsyncSimulation  # noqa: PLC0415 - see above
+    from simulator.pytest_marker import marker_options  # noqa: PLC0415 - see above
 
     if not inspect.iscoroutinefunction(inspect.unwrap(request.function)):
         raise pytest.UsageError(

@@ -5,12 +5,11 @@ The page travels in the test's report, so that only one process writes the file 
 
 from collections.abc import Generator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pytest
 
-if TYPE_CHECKING:
-    from simulator.async_simulation import AsyncSimulation
+lazy from simulator.async_simulation import AsyncSimulation
 
 SIMULATION: Final[pytest.StashKey[AsyncSimulation]] = pytest.StashKey()
 """The network of a running test, in the test's stash."""

@@ -8,12 +8,10 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 from client.wallet_client import WalletClient
 from node.operator.errors import NoTestnet
-
-T = TypeVar("T")
 
 
 class LoopThread:
@@ -31,7 +29,7 @@ class LoopThread:
         async with self._stack:
             await self._closing.wait()
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs `coroutine` on the loop, and blocks until it has a result."""
         if self._closing.is_set():
             coroutine.close()
@@ -44,7 +42,7 @@ class LoopThread:
         finally:
             future.cancel()  # A call that a test's timeout interrupts must not keep running.
 
-    def enter(self, context: AbstractAsyncContextManager[T], owner: object) -> T:
+    def enter[T](self, context: AbstractAsyncContextManager[T], owner: object) -> T:
         """Enters `context`, and leaves it when `owner` is discarded or the loop is closed."""
         stack = self._stack.push_async_exit(AsyncExitStack())
         weakref.finalize(owner, self._leave, stack)

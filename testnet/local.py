@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing
 from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Self, TypeAlias, TypeVar
+from typing import Any, Final, Self, TypeAlias
 
 from chain.validators import quorum
 from client.api import Client
@@ -30,7 +30,6 @@ from testnet.temporary import owned, temporary_directory
 from testnet.timeline import Timeline
 from testnet.users import Patient, enroll_staff, register_patient
 
-T = TypeVar("T")
 User: TypeAlias = str | Wallet | Patient
 """A patient, a wallet or a name. MEMBER names a member's service, and MEMBER-administrator,
 MEMBER-clinician, MEMBER-auditor and MEMBER-device name its staff."""
@@ -282,7 +281,7 @@ class LocalNetwork:
 
     # Waiting.
 
-    def wait_until(self, condition: Callable[[], T | None], timeout_s: float | None = None) -> T:
+    def wait_until[T](self, condition: Callable[[], T | None], timeout_s: float | None = None) -> T:
         """Calls `condition` until it returns a true value, and returns that value.
 
         By default, the wait fails after 30 seconds, or after 2 if the network has no quorum. Pass
@@ -297,7 +296,7 @@ class LocalNetwork:
             raise InvalidArgument("the condition is asynchronous", fix="await async_wait_until()")
         return result
 
-    async def async_wait_until(
+    async def async_wait_until[T](
         self, condition: Callable[[], Awaitable[T | None]], timeout_s: float | None = None
     ) -> T:
         """Works like `wait_until` for an asynchronous `condition`, and lets other tasks run."""

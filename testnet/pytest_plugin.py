@@ -1,7 +1,8 @@
 """The pytest plugin that provides `medlock_network`. See docs/testing-on-medlock.md.
 
 pytest loads this module in every project that has Medlock installed, so it must not import anything
-heavy or affect tests that do not use the fixture.
+heavy or affect tests that do not use the fixture. It reads every name in a plugin, and so would
+resolve a lazy import at once.
 """
 
 from __future__ import annotations
@@ -30,10 +31,9 @@ def pytest_configure(config: pytest.Config) -> None:
 def medlock_network(request: pytest.FixtureRequest) -> Iterator[LocalNetwork]:
     """Provides a `medlock.LocalNetwork` without faults. The tests of one process share it, with the
     contents of its ledger, unless they have the marker `medlock_network`."""
-    # Imported only where they are used.
-    from testnet.clocks import advanced_ms  # noqa: PLC0415
-    from testnet.local import LocalNetwork  # noqa: PLC0415
-    from testnet.state import load_testnet  # noqa: PLC0415
+    from testnet.clocks import advanced_ms  # noqa: PLC0415 - see above
+    from testnet.local import LocalNetwork  # noqa: PLC0415 - see above
+    from testnet.state import load_testnet  # noqa: PLC0415 - see above
 
     if marker := request.node.get_closest_marker("medlock_network"):
         if marker.args or marker.kwargs.keys() - {"validators", "settings", "replicas"}:

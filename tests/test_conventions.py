@@ -46,3 +46,14 @@ def test_commands_call_declared_endpoints() -> None:
     paths = sorted((ROOT / "cli").rglob("*.py"))
     spelled = [path.name for path in paths if '"/v1/' in path.read_text("utf-8")]
     assert not spelled, "declare the route in client.endpoints instead"
+
+
+def test_the_source_leaves_to_python_what_it_does_itself() -> None:
+    sources = (path for each in ROOT.glob("*/__init__.py") for path in each.parent.rglob("*.py"))
+    outdated = re.compile(r"MappingProxyType|\bTypeVar|ParamSpec|noqa: PLC0415(?! - )")
+    found = [
+        str(path.relative_to(ROOT))
+        for path in sources
+        if path != Path(__file__) and outdated.search(path.read_text("utf-8"))
+    ]
+    assert not found, "use frozendict, def f[T] or a lazy import, or say why the import stays"

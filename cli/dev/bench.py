@@ -15,6 +15,10 @@ from cli.importing.spool import Spool
 from cli.output import json_option, print_document, print_progress, table
 from client.transport import Transport
 from node.operator.errors import RequestRejected
+lazy from cli.dev.bench_selection import Inputs, measure_only
+lazy from testnet.bench.gateway import read_bundle, sample_bundle
+lazy from testnet.bench.main import measure
+lazy from testnet.bench.plots import write_plots
 
 
 @click.command()
@@ -119,10 +123,6 @@ def bench(
     plots: Path | None,
     **selectors: int | None,
 ) -> None:
-    from cli.dev.bench_selection import Inputs, measure_only  # noqa: PLC0415
-    from testnet.bench.gateway import read_bundle, sample_bundle  # noqa: PLC0415
-    from testnet.bench.main import measure  # noqa: PLC0415 - help must be instant
-    from testnet.bench.plots import write_plots  # noqa: PLC0415
 
     chosen = {option: size for option, size in selectors.items() if size}
     needs_whole = grow_to or items_to or plots or (bundles and "bulk" not in chosen)

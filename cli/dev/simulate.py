@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -17,9 +17,9 @@ from node.operator.errors import (
     InvalidSimulation,
     OperatorError,
 )
-
-if TYPE_CHECKING:
-    from simulator.reports.report import Report
+lazy from simulator import command
+lazy from simulator.reports.report import Report
+lazy from simulator.scenarios.scenario import InvalidInput
 
 HARNESS: Final = 4
 REPORT_EVERY_S: Final = 10.0
@@ -141,8 +141,6 @@ def simulate(  # noqa: PLR0913 - one parameter per option
     Exit codes: 0 success, 1 an invariant was violated, 2 a coverage goal was not reached, 3 two
     runs of one seed differ, 4 the simulator failed or its input is invalid, 130 interrupted.
     """
-    from simulator import command  # noqa: PLC0415 - help must be instant
-    from simulator.scenarios.scenario import InvalidInput  # noqa: PLC0415
 
     silenced = logging.root.manager.disable
     logging.disable(logging.CRITICAL)

@@ -15,6 +15,7 @@ from node.operator.config import SETTINGS, Loaded, load, load_file, variable
 from node.operator.database_url import DatabaseUrl
 from node.operator.directory import Directory
 from node.operator.hl7_senders import Sender
+lazy from cli.node.checks import examine
 
 _DIR = path_option("--dir", "directory", envvar="MEDLOCK_DIR", help="The node's directory.")
 _FILE = path_option("--file", help="A node.toml outside a node's directory.")
@@ -60,8 +61,6 @@ def validate(directory: Path | None, file: Path | None) -> None:
     loaded = _load(directory, file)
     warnings: list[NodeWarning] = []
     if directory is not None:
-        from cli.node.checks import examine  # noqa: PLC0415 - imports most of the node
-
         forbid_core_dumps()
         found = examine(Directory(directory), loaded.config)
         if found.errors:

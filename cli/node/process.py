@@ -22,6 +22,7 @@ from node.operator.directory import Directory
 from node.operator.errors import ERRORS, NodeNotRunning, ResponseTimeout
 from testnet.processes import stop as stop_process
 from testnet.processes import wait_until
+lazy from node.process.reload import read_outcome
 
 _LOG: Final = logging.getLogger("medlock.run")
 RELOAD_S: Final = 10.0
@@ -56,11 +57,11 @@ def run(path: Path, **flags: str | None) -> None:
     with directory.lock(base_url(config)):
         logs.configure(config, directory.log_path)
         forbid_core_dumps()
-        # These import nearly every package, which the other commands do not need. Modules live as
-        # long as the process, so searching them for garbage would only delay the start.
+        # These import nearly every package. Modules live as long as the process, so searching
+        # them for garbage would only delay the start.
         gc.disable()
-        from gateway.plugin import open_plugin  # noqa: PLC0415
-        from node.daemon import run_node  # noqa: PLC0415
+        from gateway.plugin import open_plugin  # noqa: PLC0415 - before gc.freeze()
+        from node.daemon import run_node  # noqa: PLC0415 - before gc.freeze()
 
         gc.freeze()
         gc.enable()
@@ -103,7 +104,6 @@ def reload(path: Path) -> None:
     apply immediately. `medlock config show` lists the settings that need a restart. If the
     configuration is invalid, nothing changes.
     """
-    from node.process.reload import read_outcome  # noqa: PLC0415 - all of the API, for this command only
 
     directory = Directory(path)
     running = directory.running()
@@ -128,7 +128,7 @@ def reload(path: Path) -> None:
 
 def _loop_factory() -> type[asyncio.AbstractEventLoop] | None:
     try:
-        import uvloop  # noqa: PLC0415 - optional
+        import uvloop  # noqa: PLC0415 - may fail
     except ImportError:
         return None
     return uvloop.Loop

@@ -4,7 +4,6 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import product
 from textwrap import wrap
-from typing import TypeVar
 
 from chain.errors import InvalidMessage, Kind, Rejected
 from cli.session import Session
@@ -26,8 +25,6 @@ from ledger.schema.supply_fields import Amount
 from node.api.server.limits import QUERY_TEXT_MAX
 from node.operator.errors import TransactionRejected
 
-T = TypeVar("T")
-
 
 class ApiLedger:
     """The `Ledger` of a command. `committed` is its latest transaction of events."""
@@ -44,7 +41,7 @@ class ApiLedger:
         self.parameters = session.api.parameters
         self.committed: Submitted | None = None
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         return work()  # A command has nothing else to do in the meantime.
 
     async def has_record(self, record: bytes) -> bool:
@@ -140,7 +137,7 @@ class ApiLedger:
         except TransactionRejected as error:
             raise Rejected(error.code, error.field, error.why) from None
 
-    async def _get(self, endpoint: endpoints.Endpoint[T], *path: Argument) -> T | None:
+    async def _get[T](self, endpoint: endpoints.Endpoint[T], *path: Argument) -> T | None:
         try:
             return await self._api.get(endpoint, *path)
         except ApiError as error:

@@ -7,7 +7,7 @@ identifiers never leave this machine.
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from shlex import quote
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 from msgspec.structs import replace
@@ -38,7 +38,6 @@ from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
 from ledger.supply.naming import ANY_GOODS, MADE
 from node.operator.errors import InvalidArgument, MalformedFile
 
-T = TypeVar("T")
 PATIENTS_BYTES_MAX: Final = 1 << 26
 _CAUTIONS: Final = {
     "refused": "does not add up (verify it)",
@@ -136,7 +135,7 @@ class _ApiSources:
         self.shown: dict[str, str] = {}
         """Maps the ledger's hashed identifier of each pack to the one printed on the pack."""
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         return work()
 
     async def tag_keys(self) -> Mapping[str | None, Sequence[bytes]]:

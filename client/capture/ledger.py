@@ -1,7 +1,7 @@
 """What a capture needs from the chain and its view. The gateway and the command each provide it."""
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from chain.codec import Codec
 from chain.genesis import Parameters
@@ -13,7 +13,6 @@ from client.wallets.wallet import Wallet
 from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.schema.supply_fields import Amount
 
-T = TypeVar("T")
 Readers = tuple[str, ...]
 """The members that may read a private event, which is one with the visibility `parties`."""
 
@@ -44,9 +43,9 @@ class Ledger(Protocol):
 
     def builder(self) -> TransactionBuilder: ...
 
-    async def in_thread(self, work: Callable[[], T]) -> T: ...
+    async def in_thread[T](self, work: Callable[[], T]) -> T: ...
 
-    async def value(self, key: bytes, codec: Codec[T]) -> T | None:
+    async def value[T](self, key: bytes, codec: Codec[T]) -> T | None:
         """Returns an entry of the state."""
 
     async def parameters(self) -> Parameters: ...

@@ -14,13 +14,13 @@ import re
 from dataclasses import dataclass
 from datetime import date
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from biip import ParseError
+lazy from biip.gs1_application_identifiers import GS1ApplicationIdentifier
 
 from chain.errors import InvalidMessage
 from client.epcis.keys import SERIAL_CHARS_MAX, Identifier, from_elements
-
-if TYPE_CHECKING:
-    from biip.gs1_application_identifiers import GS1ApplicationIdentifier
 
 ELEMENT_STRING_CHARS_MAX: Final = 512
 
@@ -207,9 +207,6 @@ def _bracketed(text: str) -> _Elements:
 @lru_cache(maxsize=1_024)
 def _known(digits: str) -> GS1ApplicationIdentifier | None:
     """Returns the application identifier that `digits` starts with, or None."""
-    # Importing biip loads all its tables, which would slow down the start of every command.
-    from biip import ParseError  # noqa: PLC0415
-    from biip.gs1_application_identifiers import GS1ApplicationIdentifier  # noqa: PLC0415
 
     try:
         return GS1ApplicationIdentifier.extract(digits)

@@ -10,7 +10,6 @@ Contexts are never fetched. GS1's is recognized by its URL, and extensions must 
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage
@@ -62,7 +61,7 @@ _RESULTS: Final = (
     ("resultsBody", ("eventList", "vocabularyList")),
 )
 """The JSON path to the events of a query document, with the fields allowed at each level."""
-_GS1_PREFIXES: Final[Mapping[str, str]] = MappingProxyType(
+_GS1_PREFIXES: Final[Mapping[str, str]] = frozendict(
     {
         "epcis": "https://ref.gs1.org/epcis/",
         "cbv": CBV_WEB,
@@ -76,7 +75,7 @@ _GS1_PREFIXES: Final[Mapping[str, str]] = MappingProxyType(
 )
 """The prefixes declared by GS1's JSON-LD context. A later context can override them."""
 
-_ALLOWED_IRIS: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
+_ALLOWED_IRIS: Final[Mapping[str, frozenset[str]]] = frozendict(
     {
         "epcis": frozenset({_GS1_PREFIXES["epcis"]}),
         "cbv": frozenset({CBV_WEB}),
@@ -109,7 +108,7 @@ class _Context:
     has_gs1: bool
 
 
-_NO_CONTEXT: Final = _Context((), MappingProxyType({}), has_gs1=False)
+_NO_CONTEXT: Final = _Context((), frozendict(), has_gs1=False)
 
 
 def parse_document(raw: bytes) -> Document:
@@ -275,7 +274,7 @@ def _read_context(faults: Faults, found: dict[str, Value], at: str, outer: _Cont
                 faults.add("epcis.context", place, "expected a context URL or an object")
     if len(prefixes) > PREFIXES_MAX:
         faults.add("epcis.too_many", f"{at}/@context", f"@context has over {PREFIXES_MAX} prefixes")
-    return _Context((*outer.listed, *listed), MappingProxyType(prefixes), has_gs1)
+    return _Context((*outer.listed, *listed), frozendict(prefixes), has_gs1)
 
 
 def _declare(faults: Faults, context: dict[str, Value], at: str, prefixes: dict[str, str]) -> None:

@@ -14,7 +14,6 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal, InvalidOperation
-from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage
@@ -108,7 +107,7 @@ _REPORT_ORDER: Final = (
     "uom",
     "coordinateReferenceSystem",
 )
-_WORDS: Final = MappingProxyType(
+_WORDS: Final = frozendict(
     {
         "bizStep": BIZ_STEPS,
         "disposition": DISPOSITIONS,

@@ -16,8 +16,7 @@ from decimal import Decimal
 from fractions import Fraction
 from hashlib import sha256
 from hmac import digest
-from types import MappingProxyType
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from urllib.parse import quote
 
 from msgspec.structs import replace
@@ -58,10 +57,9 @@ from ledger.supply.events.steps import (
 from ledger.supply.naming import is_pack
 from ledger.supply.quality.conditions import terms_of, verdict_of
 
-T = TypeVar("T")
 _GONE: Final = ("destroyed", "retail_sold", "stolen")
 """The dispositions of goods that cannot have come back. `unknown` only describes a condition."""
-NO_KEYS: Final[Mapping[str, bytes]] = MappingProxyType({})
+NO_KEYS: Final[Mapping[str, bytes]] = frozendict()
 UNSPECIFIED: Final = Amount(1, 0, "ZZ")
 """The placeholder for a missing quantity in a report that goods are unusable. The ledger cannot
 compare its made-up unit with the member's stock of the lot, and so quarantines all of it."""
@@ -81,7 +79,7 @@ _OWN_STEPS: Final = frozenset({"administering"})
 """Medlock's own business steps, which GS1's vocabulary lacks. An event uses one by giving a URI
 that ends in it."""
 
-_KINDS: Final[Mapping[EventType, EventKind]] = MappingProxyType(
+_KINDS: Final[Mapping[EventType, EventKind]] = frozendict(
     {
         EventType.OBJECT: "object",
         EventType.AGGREGATION: "aggregation",
@@ -118,7 +116,7 @@ def capture_of(
     devices = tuple(name for name in names if _is_device(event, name))
     items = [name for name in names if name not in devices]
 
-    def or_default(read: Callable[[], T], default: T) -> T:
+    def or_default[T](read: Callable[[], T], default: T) -> T:
         try:
             return read()
         except InvalidMessage:
@@ -254,7 +252,7 @@ def hidden_serial(key: bytes, gtin: str, serial: str) -> str:
     """Returns the keyed hash that replaces a hidden serial number on the chain: `~` followed by 22
     characters of an HMAC under the product key `key`."""
     tag = digest(key, f"{gtin}/{serial}".encode(), "sha256")[:_TAG_BYTES]
-    return "~" + urlsafe_b64encode(tag).decode().rstrip("=")
+    return "~" + urlsafe_b64encode(tag, padded=False).decode()
 
 
 def hidden_name(identifier: Identifier, key: bytes, field: str) -> str:

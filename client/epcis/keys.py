@@ -11,7 +11,6 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from types import MappingProxyType
 from typing import Final
 from urllib.parse import quote
 
@@ -107,7 +106,7 @@ class _Rule:
     qualifiers: tuple[str, ...] = ()
 
 
-KEYS: Final = MappingProxyType(
+KEYS: Final = frozendict(
     {
         "00": _Rule(Kind.SSCC, 18),
         "01": _Rule(Kind.GTIN, 14, qualifiers=("22", "10", "21", "235")),
@@ -127,7 +126,7 @@ KEYS: Final = MappingProxyType(
 )
 """The format of each primary key of a GS1 Digital Link, by application identifier."""
 
-_QUALIFIERS: Final = MappingProxyType(
+_QUALIFIERS: Final = frozendict(
     {
         "10": (SERIAL_CHARS_MAX, _SET_82),
         "21": (SERIAL_CHARS_MAX, _SET_82),

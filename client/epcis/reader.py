@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal, InvalidOperation
-from typing import Final, TypeVar
+from typing import Final
 
 from chain.errors import InvalidMessage
 from client.epcis.faults import Faults, child_pointer
@@ -32,7 +32,6 @@ _UOM: Final = re.compile(r"[A-Z0-9]{2,3}\Z")
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _IRI_SCHEMES: Final = frozenset({"http", "https", "urn"})
 
-_T = TypeVar("_T")
 _Object = dict[str, Value]
 
 
@@ -166,7 +165,7 @@ class FieldReader:
                     "epcis.undeclared_prefix", here, "the prefix is not declared in @context"
                 )
 
-    def _attempt(self, read: Callable[[], _T]) -> _T | None:
+    def _attempt[T](self, read: Callable[[], T]) -> T | None:
         try:
             return read()
         except InvalidMessage as error:

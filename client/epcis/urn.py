@@ -8,7 +8,6 @@ prefix table is licensed and not included. See the EPC Tag Data Standard, sectio
 import re
 from collections.abc import Collection
 from dataclasses import dataclass
-from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage
@@ -45,7 +44,7 @@ class _Layout:
     pattern: bool = False
 
 
-_LAYOUTS: Final = MappingProxyType(
+_LAYOUTS: Final = frozendict(
     {
         "sgtin": _Layout("01", 13, moved=True, tail="21", pattern=True),
         "lgtin": _Layout("01", 13, moved=True, tail="10"),
@@ -65,7 +64,7 @@ _LAYOUTS: Final = MappingProxyType(
         "cpi": _Layout("8010", 0, tail="8011", pattern=True),
     }
 )
-_SCHEMES: Final = MappingProxyType({Kind.GCN: "sgcn", Kind.GTIN: "sgtin"})
+_SCHEMES: Final = frozendict({Kind.GCN: "sgcn", Kind.GTIN: "sgtin"})
 
 
 def parse_urn(text: str, where: str = "") -> Identifier:

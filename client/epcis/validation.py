@@ -6,7 +6,6 @@ Every error is recorded with its JSON pointer. An event that caused errors must 
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import date
-from types import MappingProxyType
 from typing import Final
 
 from client.epcis.events import Action, ErrorDeclaration, Event, EventType, Quantity, Typed
@@ -53,7 +52,7 @@ _COMMON: Final = (
 )
 _CHILDREN: Final = ("action", "parentID", "childEPCs", "childQuantityList")
 
-FIELDS: Final[Mapping[EventType, frozenset[str]]] = MappingProxyType(
+FIELDS: Final[Mapping[EventType, frozenset[str]]] = frozendict(
     {
         EventType.OBJECT: frozenset((*_COMMON, "action", "epcList", "quantityList", "ilmd")),
         EventType.AGGREGATION: frozenset((*_COMMON, *_CHILDREN)),

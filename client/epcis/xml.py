@@ -8,7 +8,6 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from decimal import Decimal
-from types import MappingProxyType
 from typing import Final, NoReturn
 from xml.parsers import expat
 
@@ -37,7 +36,7 @@ VENDOR: Final = "urn:medlock:vendor:"
 """The namespace for a vendor's extension that has none, such as `SAPExtension`."""
 
 _START: Final = re.compile(rb"(?:\xef\xbb\xbf|\xff\xfe|\xfe\xff)?[\s\0]*+<")
-_UTF_16_STARTS: Final = MappingProxyType(
+_UTF_16_STARTS: Final = frozendict(
     {b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16", b"<\0": "UTF-16LE", b"\0<": "UTF-16BE"}
 )
 """How a document declares UTF-16 by its first bytes (XML 1.0, appendix F)."""
@@ -45,10 +44,10 @@ _DECLARATION: Final = re.compile(rb"""<\?xml\s[^>]*?encoding\s*+=\s*+["']([\w.-]
 _EPCIS: Final = re.compile(r"urn:epcglobal:epcis(-query)?:xsd:[12]\Z")
 _NUMBER: Final = re.compile(r"(?=.{1,48}\Z)[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,3})?\Z")
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\Z", re.IGNORECASE)
-_BOOLEANS: Final = MappingProxyType({"true": True, "1": True, "false": False, "0": False})
+_BOOLEANS: Final = frozendict({"true": True, "1": True, "false": False, "0": False})
 _SCHEMA_INSTANCE: Final = "http://www.w3.org/2001/XMLSchema-instance"
-_BUILT_IN: Final = MappingProxyType({"xml": "http://www.w3.org/XML/1998/namespace"})
-_LISTS: Final = MappingProxyType(
+_BUILT_IN: Final = frozendict({"xml": "http://www.w3.org/XML/1998/namespace"})
+_LISTS: Final = frozendict(
     {
         **dict.fromkeys(("epcList", "childEPCs", "inputEPCList", "outputEPCList"), "epc"),
         **dict.fromkeys(
@@ -63,7 +62,7 @@ _LISTS: Final = MappingProxyType(
     }
 )
 """Maps each XML element that becomes a JSON list to the element name of its entries."""
-_TERMS: Final = MappingProxyType(
+_TERMS: Final = frozendict(
     {
         "bizStep": (BIZ_STEPS.urn,),
         **dict.fromkeys(("disposition", "set", "unset"), (DISPOSITIONS.urn,)),
@@ -77,7 +76,7 @@ _TYPED: Final = ("bizTransaction", "source", "destination")
 _OBJECTS: Final = (*_TYPED, "readPoint", "bizLocation", "ilmd", "sensorMetadata")
 _AROUND_EVENTS: Final = ("EPCISBody", "QueryResults", "resultsBody")
 _CREATING: Final = (("ObjectEvent", "ADD"), ("TransformationEvent", ""))
-_SAP_MASTER_DATA: Final = MappingProxyType({"LOTNO": "lotNumber", "DATEX": "itemExpirationDate"})
+_SAP_MASTER_DATA: Final = frozendict({"LOTNO": "lotNumber", "DATEX": "itemExpirationDate"})
 
 
 @dataclass(slots=True)

@@ -10,7 +10,7 @@ import re
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, Literal, Protocol, TypeVar
+from typing import Final, Literal, Protocol
 
 from chain.errors import MedlockError
 from chain.types import MemberId, Unsigned
@@ -27,7 +27,6 @@ from client.supply.recall_records import (
 )
 from ledger.schema.goods import EventEntry
 
-T = TypeVar("T")
 Gap = Literal[RecordGap, "events", "handover", "records"]
 NO_MATCH: Final = "patients.no_match"
 UNREADABLE: Final = "patients.unreadable"
@@ -82,7 +81,7 @@ class Sources(Protocol):
 
     def records(self) -> AsyncIterator[AffectedPatients]: ...
 
-    async def in_thread(self, work: Callable[[], T]) -> T: ...
+    async def in_thread[T](self, work: Callable[[], T]) -> T: ...
 
 
 @dataclass(slots=True)

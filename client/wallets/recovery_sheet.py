@@ -28,14 +28,14 @@ def sheet_code(wallet: Wallet) -> str:
     key = wallet.encryption_keys[0]
     kind = bytes([PROXY_KINDS.index(wallet.kind)])
     raw = kind + wallet.principal + wallet.signing_seed + bytes([key.suite]) + key.secret
-    return " ".join(wrap(base64.b32encode(raw + _check(raw)).decode().rstrip("="), 4))
+    return " ".join(wrap(base64.b32encode(raw + _check(raw), padded=False).decode(), 4))
 
 
 def wallet_from_sheet(code: str) -> Wallet:
     """Restores a wallet from a recovery code, ignoring spaces. Raises `WalletError` on a typo."""
     text = re.sub(r"[\s-]", "", code).upper().translate(_LOOK_ALIKE)
     try:
-        return _wallet(base64.b32decode(text + "=" * (-len(text) % 8)))
+        return _wallet(base64.b32decode(text, padded=False))
     except ValueError, InvalidMessage:
         raise WalletError(
             "sheet.mistyped",

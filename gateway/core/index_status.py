@@ -6,7 +6,7 @@ Otherwise, a search could silently miss an allergy, or a known patient could be 
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from gateway.core.chain import Chain
 from gateway.core.follower import READY_POLL_S, wait_until
@@ -15,7 +15,6 @@ from gateway.database import Database, DatabaseProblem
 from gateway.database.cursors import Cursors
 from node.backend import Busy
 
-T = TypeVar("T")
 WAIT_S: Final = 10.0
 _SEARCHES_MAX: Final = 3
 FIRST_LIVE: Final = "first live block"
@@ -107,7 +106,7 @@ class IndexStatus:
         """Waits until any rebuild is done and all writes since the gateway started are indexed."""
         await self._wait_for(self._missed_at, by_patient=by_patient)
 
-    async def while_complete(
+    async def while_complete[T](
         self, search: Callable[[], Awaitable[T]], *, by_patient: bool = False
     ) -> T:
         """Runs `search` on a complete index, and again if a write went missing in the meantime."""

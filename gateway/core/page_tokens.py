@@ -16,7 +16,7 @@ TOKEN_CHARACTERS_MAX: Final = 400
 def seal_page(body: bytes, key: bytes, *context: bytes) -> str:
     """Encrypts `body` with `key` into a page token. `*context` identifies the list and reader for
     which the token is valid."""
-    return urlsafe_b64encode(AESSIV(key).encrypt(body, _associated(context))).decode().rstrip("=")
+    return urlsafe_b64encode(AESSIV(key).encrypt(body, _associated(context)), padded=False).decode()
 
 
 def open_page(token: str, key: bytes, *context: bytes) -> bytes | None:
@@ -36,7 +36,7 @@ def _decode(token: str) -> bytes:
         raw = b64decode(token, b"-_", padded=False, ignorechars=b"")
     except Error:
         return b""
-    return raw if urlsafe_b64encode(raw).decode().rstrip("=") == token else b""
+    return raw if urlsafe_b64encode(raw, padded=False).decode() == token else b""
 
 
 def _associated(context: tuple[bytes, ...]) -> list[bytes]:

@@ -8,7 +8,7 @@ import zlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import DecodeError
 from nacl.exceptions import CryptoError
@@ -27,7 +27,6 @@ WRITER_POLL_S: Final = 0.1
 """How often a waiting writer checks whether the database has failed."""
 FORMAT: Final = 1
 """Increment this only for a change that earlier releases cannot ignore. It prevents a rollback."""
-T = TypeVar("T")
 _NO_SERVER: Final = frozenset({"database.unreachable", "database.read_only"})
 """The errors after which only a new connection can find a usable server."""
 _COUNT_COMMIT: Final = (
@@ -143,7 +142,7 @@ class Database(ABC):
         finally:
             self._write_lock.release()
 
-    def decode(
+    def decode[T](
         self, table: str, parse: Callable[[Any], T], stored: Any, *context: bytes | str
     ) -> T | None:
         """Parses a value from `table`, after decrypting it if it was sealed with a `context`.

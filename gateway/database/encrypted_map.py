@@ -2,12 +2,11 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from gateway.database.database import Database
 from gateway.database.schema import Primary
 
-T = TypeVar("T")
 SCHEMA: Final = Primary(
     "items",
     (
@@ -48,7 +47,7 @@ class EncryptedMap:
             found = rows.all(query, (self._namespace,))
         return [pair for row in found if (pair := self._opened(*row))]
 
-    def values(self, parse: Callable[[bytes], T]) -> list[T]:
+    def values[T](self, parse: Callable[[bytes], T]) -> list[T]:
         """Returns all values that `parse` can decode, in insertion order."""
         parsed = (self._database.decode("item", parse, raw) for _, raw in self.items())
         return [pair for pair in parsed if pair is not None]

@@ -42,7 +42,7 @@ class PostgresqlDatabase(Database):
 
     def _connect(self, *, writes: bool) -> Connection:  # noqa: ARG002 - sessions are all alike
         try:
-            from gateway.database.postgresql import PostgresqlConnection  # noqa: PLC0415 - optional
+            from gateway.database.postgresql import PostgresqlConnection  # noqa: PLC0415 - may fail
         except ImportError:
             raise DatabaseProblem("database.no_driver") from None
         return PostgresqlConnection(

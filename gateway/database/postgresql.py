@@ -5,7 +5,7 @@ import socket
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import psycopg
 from psycopg.abc import PQGen
@@ -14,7 +14,6 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from gateway.database.connection import Connection
 from gateway.database.errors import DatabaseProblem, StatementError, TooCostly
 
-T = TypeVar("T")
 _DEFAULTS: Final = {
     "application_name": "medlock",
     "connect_timeout": 3,
@@ -69,10 +68,10 @@ class _TimedConnection(psycopg.Connection[Any]):
 
     response_s: Callable[[], float]
 
-    def wait(self, gen: PQGen[T], *arguments: Any, **options: Any) -> T:
+    def wait[T](self, gen: PQGen[T], *arguments: Any, **options: Any) -> T:
         return super().wait(self._timed(gen), *arguments, **options)
 
-    def _timed(self, exchange: PQGen[T]) -> PQGen[T]:
+    def _timed[T](self, exchange: PQGen[T]) -> PQGen[T]:
         """Runs `exchange`, the driver's generator for one request, and disconnects if it times
         out."""
         started_s = time.monotonic()

@@ -167,14 +167,14 @@ def _unhex(text: str, width: int) -> bytes | None:
 
 
 def _to_base64(raw: bytes) -> str:
-    return b64encode(raw, b"-.").decode().rstrip("=")
+    return b64encode(raw, b"-.", padded=False).decode()
 
 
 def _from_base64(text: str, width: int) -> bytes | None:
     if len(text) != _width(width) or not ID.match(text):
         return None
     try:
-        raw = b64decode(text + "=" * (-len(text) % 4), b"-.", validate=True)
+        raw = b64decode(text, b"-.", validate=True, padded=False)
     except Error:
         return None
     return raw if _to_base64(raw) == text else None

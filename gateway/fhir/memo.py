@@ -3,18 +3,17 @@
 A memo contains clinical data, so it must not outlive its request.
 """
 
-from typing import Final, TypeVar
+from typing import Final
 
 ENTRIES_MAX: Final = 4_096
 JSON_BYTES_MAX: Final = 1_024
 """The size of the largest element that is remembered. Larger ones rarely repeat."""
 
-T = TypeVar("T")
 Key = tuple[str, str, bytes]
 """Identifies an element by the FHIR type that has it, its name and its JSON."""
 
 
-class ElementMemo(dict[Key, T]):
+class ElementMemo[T](dict[Key, T]):
     """A result for each distinct element, in a few megabytes at most."""
 
     def remember(self, key: Key, result: T) -> None:

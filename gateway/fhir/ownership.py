@@ -13,7 +13,6 @@ created conditionally, they are therefore stored once for each patient.
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
-from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
 from client.bundle import objects_at
@@ -32,7 +31,7 @@ from gateway.fhir.supported import TRAILS
 
 SUBJECT_ELEMENTS: Final = ("subject", "patient", "beneficiary", "for")
 """The elements that FHIR R4 uses to identify the subject of a resource."""
-PARTY_ELEMENTS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
+PARTY_ELEMENTS: Final[Mapping[str, tuple[str, ...]]] = frozendict(
     {
         "Appointment": ("participant.actor",),
         "AppointmentResponse": ("actor",),

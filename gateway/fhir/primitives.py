@@ -4,7 +4,6 @@ import binascii
 import re
 from collections.abc import Callable, Mapping
 from datetime import date
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from client.fhir_json import Number, Value
@@ -125,7 +124,7 @@ def _between(lowest: int, highest: int) -> Callable[[str], str | None]:
     return check
 
 
-_NUMBERS: Final[Mapping[str, Callable[[str], str | None]]] = MappingProxyType(
+_NUMBERS: Final[Mapping[str, Callable[[str], str | None]]] = frozendict(
     {
         "decimal": _decimal,
         "integer": _between(-(2**31), 2**31 - 1),
@@ -133,7 +132,7 @@ _NUMBERS: Final[Mapping[str, Callable[[str], str | None]]] = MappingProxyType(
         "unsignedInt": _between(0, 2**31 - 1),
     }
 )
-_TEXTS: Final[Mapping[str, Callable[[str], str | None]]] = MappingProxyType(
+_TEXTS: Final[Mapping[str, Callable[[str], str | None]]] = frozendict(
     {
         "base64Binary": _base64,
         "canonical": _matching(_URI, "a URI without whitespace"),

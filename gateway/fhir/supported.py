@@ -5,7 +5,6 @@ To add a type, add it here and run `scripts/definitions`.
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from types import MappingProxyType
 from typing import Final, Literal, get_args
 
 from gateway.fhir.outcome import problem
@@ -58,7 +57,7 @@ _RECORDS: Final = (
     "Task ValueSet VisionPrescription "
 )
 
-SUPPORTED: Final[Mapping[str, Support]] = MappingProxyType(
+SUPPORTED: Final[Mapping[str, Support]] = frozendict(
     {
         **{name: Support(_RECORD) for name in _RECORDS.split()},
         "AuditEvent": Support(

@@ -12,7 +12,6 @@ bindings.
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from types import MappingProxyType
 from typing import Final
 
 from client.fhir_json import Value, below, compact
@@ -82,7 +81,7 @@ CODES: Final[Mapping[tuple[str, str], frozenset[str]]] = {
 }
 """The valid values of each element of type `code`, by (type, element), regardless of system."""
 
-SYSTEMS: Final[Mapping[tuple[str, str], tuple[str, frozenset[str]]]] = MappingProxyType(
+SYSTEMS: Final[Mapping[tuple[str, str], tuple[str, frozenset[str]]]] = frozendict(
     {
         ("Encounter", "class"): (
             _TERMINOLOGY + "v3-ActCode",

@@ -7,7 +7,7 @@ therefore never appear in an acknowledgment.
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from chain import errors
 from chain.types import DAY_MS
@@ -55,7 +55,6 @@ from ledger.identity.persons import has_keys, survivor
 from ledger.ids import owner_of
 from ledger.state import decoded
 
-T = TypeVar("T")
 _Found = tuple[Known | None, Known | None, dict[str, bytes], set[str]]
 MERGE_PROPOSED: Final = Problem(
     "hl7v2.merge_proposed",
@@ -254,7 +253,7 @@ class Comparison:
         if any(is_restricted(state, original) for original in self._unrestricted_originals):
             raise errors.Rejected(VERSION_CONFLICT, "version")
 
-    async def _querying(self, work: Callable[[], T]) -> T:
+    async def _querying[T](self, work: Callable[[], T]) -> T:
         """Runs `work` in a thread, with one database transaction for all its queries."""
 
         def in_transaction() -> T:

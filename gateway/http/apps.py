@@ -198,7 +198,7 @@ async def _next_page(call: Call, query: str) -> str:
     request = await _parse(call, query)
     if (fault := request.fault(call)) is not None:
         return request.redirect(error=fault[0], error_description=fault[1])
-    encoded = urlsafe_b64encode(query.encode(errors="replace")).decode().rstrip("=")
+    encoded = urlsafe_b64encode(query.encode(errors="replace"), padded=False).decode()
     return f"{call.api.page_url(call.request, APPROVAL_PAGE)}request={encoded}"
 
 

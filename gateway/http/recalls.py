@@ -4,7 +4,7 @@ import dataclasses
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from functools import partial
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 from aiohttp import web
 from msgspec import Meta
@@ -55,7 +55,6 @@ from storage.protocols import StateSnapshot
 from supply_view.answers.progress import Progress
 from supply_view.snapshot import Snapshot
 
-T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.gateway")
 CANDIDATES_MAX: Final = 100_000
 DISPENSINGS_MAX: Final = 500
@@ -107,7 +106,7 @@ class _LocalSources:
 
     call: Call
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         return await self.call.backend.in_thread(work)
 
     async def tag_keys(self) -> Mapping[str | None, Sequence[bytes]]:

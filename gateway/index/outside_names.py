@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from enum import IntEnum
 from functools import partial
 from struct import Struct
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from chain.types import DAY_MS
 from gateway.core.chain import Chain
@@ -48,7 +48,6 @@ from ledger.schema.consortium import GatewayMark
 from ledger.schema.record import RECORD
 from ledger.state import DecodedState
 
-T = TypeVar("T")
 SCHEMA: Final = Primary(
     "names",
     (
@@ -235,7 +234,7 @@ class OutsideNames(BlockConsumer):
             {self._hash("in", holder, *name): name for name in names for holder in person}
         )
 
-    def _erased(self, named: Mapping[bytes, T]) -> dict[T, ErasedName]:
+    def _erased[T](self, named: Mapping[bytes, T]) -> dict[T, ErasedName]:
         found = []
         for part in _batches(list(named)):
             select = "SELECT day, extent, name FROM erased_name WHERE name IN ({})"

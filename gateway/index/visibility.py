@@ -17,7 +17,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from types import MappingProxyType
 from typing import Any, Final, TypeAlias, get_args
 
 from gateway.core.chain import Chain
@@ -96,22 +95,20 @@ SCHEMA: Final = Derived(
     cursors=(CURSOR,),
 )
 
-AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]]]] = (
-    MappingProxyType(
-        {
-            ConsentGrant: lambda grant: (owner_of(grant.consent),),
-            ConsentRevoke: lambda revoke: (owner_of(revoke.consent),),
-            EmergencyOpen: lambda opening: (owner_of(opening.emergency),),
-            EmergencyClose: lambda closing: (owner_of(closing.emergency),),
-            ErasureApprove: lambda approval: (owner_of(approval.erasure),),
-            # Several steps can complete an identity change, whose entry lists its other patients.
-            **dict.fromkeys(IDENTITY_ACTIONS, lambda action: (owner_of(action.change),)),
-            ProxyAppoint: lambda _: (),  # It affects its sender, whom the action does not name.
-            ProxyRevoke: lambda revoke: (revoke.patient,),
-            RecordMove: lambda move: (owner_of(move.record),),
-            RecordReseal: lambda reseal: (owner_of(reseal.record),),
-        }
-    )
+AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]]]] = frozendict(
+    {
+        ConsentGrant: lambda grant: (owner_of(grant.consent),),
+        ConsentRevoke: lambda revoke: (owner_of(revoke.consent),),
+        EmergencyOpen: lambda opening: (owner_of(opening.emergency),),
+        EmergencyClose: lambda closing: (owner_of(closing.emergency),),
+        ErasureApprove: lambda approval: (owner_of(approval.erasure),),
+        # Several steps can complete an identity change, whose entry lists its other patients.
+        **dict.fromkeys(IDENTITY_ACTIONS, lambda action: (owner_of(action.change),)),
+        ProxyAppoint: lambda _: (),  # It affects its sender, whom the action does not name.
+        ProxyRevoke: lambda revoke: (revoke.patient,),
+        RecordMove: lambda move: (owner_of(move.record),),
+        RecordReseal: lambda reseal: (owner_of(reseal.record),),
+    }
 )
 """Maps each action type that can change staff permissions to a function that returns the patients
 that it affects."""
@@ -130,11 +127,11 @@ RETRY_MS: Final = 60_000
 """Delay before retrying a patient whose permission update failed."""
 CATCH_UP_S: Final = 10.0
 """How many seconds a search may spend catching up with the chain before it fails."""
-_BITS: Final[Mapping[Purpose, int]] = MappingProxyType(
+_BITS: Final[Mapping[Purpose, int]] = frozendict(
     {purpose: 1 << index for index, purpose in enumerate(get_args(Purpose))}
 )
 _EVERY_PURPOSE: Final = sum(_BITS.values())
-_SHARED_GROUPS: Final = MappingProxyType({_EVERY_PURPOSE: 0, _EVERY_PURPOSE - _BITS[RESEARCH]: -1})
+_SHARED_GROUPS: Final = frozendict({_EVERY_PURPOSE: 0, _EVERY_PURPOSE - _BITS[RESEARCH]: -1})
 """Maps a bit mask of purposes of use to the permission group that all staff may see for them."""
 _UNDECIDED: Final = (
     "SELECT u.owner, u.reader FROM undecided u WHERE u.reader IN (0, ?) AND (u.purposes & ?) <> 0"

@@ -4,7 +4,7 @@ import hmac
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from client.crypto.sealing import Random, seeded
 from client.fhir_json import canonical
@@ -28,7 +28,6 @@ from ledger.identity.links import person_of
 from ledger.schema.fields import RESEARCH
 from ledger.state import StateReader
 
-T = TypeVar("T")
 ATTEMPTS_MAX: Final = 3
 """The maximum number of times that a request is tried when consents or records change while it
 runs."""
@@ -105,10 +104,10 @@ class Context:
                 return answer
         raise unsettled()
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         return await self.store.chain.in_thread(work)
 
-    async def in_search_thread(self, work: Callable[[], T]) -> T:
+    async def in_search_thread[T](self, work: Callable[[], T]) -> T:
         """Runs a search in a worker thread. Each caller may use only a few threads at a time."""
         executor, caller = self.store.search_executor, self.requester.principal
         if self.is_urgent:

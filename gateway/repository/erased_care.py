@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import tzinfo
-from typing import Final, TypeVar
+from typing import Final
 
 from chain.types import DAY_MS
 from client.bundle import objects_at
@@ -24,7 +24,6 @@ from ledger.schema.care import ERASURE
 from ledger.state import decoded
 from node.backend import Busy
 
-K = TypeVar("K")
 _TIMES: Final = (
     "authored",
     "authoredOn",
@@ -94,7 +93,7 @@ class ErasedCare:
         self.erasure = max(erasures, default=None)
         """The latest erasure of a name of the person, as opposed to one of their records."""
 
-    def among(self, new: Mapping[K, Resource], *, by_date: bool = True) -> dict[K, ErasedName]:
+    def among[K](self, new: Mapping[K, Resource], *, by_date: bool = True) -> dict[K, ErasedName]:
         """Returns those of the `new` resources, which one write creates, that are erased care. They
         have an erased name or, with `by_date`, date from before the person's erasure."""
         named = {key: identifiers_of(resource) for key, resource in new.items()}

@@ -13,7 +13,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from types import MappingProxyType
 from typing import Final
 
 from gateway.core.errors import ReadError
@@ -43,7 +42,7 @@ from ledger.state import DecodedState
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 _OF_PEOPLE: Final = frozenset({"birthdate", "family", "given", "identifier", "name"})
-_NAMING: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
+_NAMING: Final[Mapping[str, frozenset[str]]] = frozendict(
     {"Patient": _OF_PEOPLE, "RelatedPerson": _OF_PEOPLE}
 )
 """The search parameters that can identify a person, by resource type. For a type that is not

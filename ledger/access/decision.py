@@ -13,7 +13,6 @@ An app can read only under a consent that names the app itself.
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
-from types import MappingProxyType
 from typing import Final, Literal
 
 from chain.codec import Record, Value
@@ -66,7 +65,7 @@ Why = Literal[
     "reader.wrong_purpose",
     "scope.erased",
 ]
-WHY: Final[Mapping[Why, str]] = MappingProxyType(
+WHY: Final[Mapping[Why, str]] = frozendict(
     {
         "author": "The reader's organization wrote this data.",
         "author.duty_to_treat": (
@@ -100,7 +99,7 @@ WHY: Final[Mapping[Why, str]] = MappingProxyType(
 """A human-readable explanation for each reason that an access decision can give."""
 
 Exemption = Literal["author.duty_to_treat", "emergency", "permission"]
-EXEMPTIONS: Final[Mapping[Exemption, str]] = MappingProxyType(
+EXEMPTIONS: Final[Mapping[Exemption, str]] = frozendict(
     {
         "author.duty_to_treat": (
             "The organization can still read the records it wrote in order to treat you, "

@@ -1,12 +1,11 @@
 """Explanations for the rejection codes of the rules for finding and hiding patients."""
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 from ledger.explanation import Explanation
 
-DISCOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
+DISCOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = frozendict(
     {
         "discovery.closed": Explanation(
             "The question has been closed, or is over a minute old and can no longer be answered.",

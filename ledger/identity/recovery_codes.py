@@ -1,12 +1,11 @@
 """Explanations for the rejection codes of the rules for identity changes."""
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 from ledger.explanation import Explanation
 
-RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
+RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = frozendict(
     {
         "identity.denied": Explanation(
             "A patient concerned has denied access to the proposer or the approver of this "

@@ -9,13 +9,11 @@ patient's entries one contiguous key range.
 from collections.abc import Callable, Iterator
 from itertools import islice
 from operator import call
-from typing import Any, Final, TypeVar, TypeVarTuple, cast
+from typing import Any, Final, cast
 
 from chain.codec import Codec
 from ledger.state import EntryReader, Overlay, StateReader
 
-T = TypeVar("T")
-Parts = TypeVarTuple("Parts")
 ENTRY_BYTES_MAX: Final = 65_536
 
 
@@ -37,7 +35,7 @@ class KeyFormat[*Parts]:
     def __init__(self, *parts: tuple[str, str, Callable[[Any], bytes]]) -> None:
         self.parts = parts
 
-    def __add__(self, last: KeyFormat[T]) -> KeyFormat[*Parts, T]:
+    def __add__[T](self, last: KeyFormat[T]) -> KeyFormat[*Parts, T]:
         return KeyFormat(*self.parts, *last.parts)
 
 

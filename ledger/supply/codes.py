@@ -1,12 +1,11 @@
 """Explanations for the codes with which consensus rejects supply chain actions."""
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 from ledger.explanation import Explanation
 
-SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
+SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = frozendict(
     {
         "assignment.not_permitted": Explanation(
             "Only its owner or a regulator can offer a GLN or GTIN. A regulator cannot offer it "

@@ -6,7 +6,6 @@ an item, so it judges the quarantines of items.
 """
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final, get_args
 
 from chain.errors import Rejected
@@ -21,7 +20,7 @@ from ledger.supply.naming import is_class, is_product
 from ledger.supply.products import flag_product
 from ledger.supply.roles import decides_for, manufacturer_of, product_of
 
-_FLAGS: Final[Mapping[Right, int]] = MappingProxyType(
+_FLAGS: Final[Mapping[Right, int]] = frozendict(
     {
         "custodian": HELD_BY_CUSTODIAN,
         "manufacturer": HELD_BY_MANUFACTURER,

@@ -6,7 +6,6 @@ manufacturer. A regulator can also answer its own request, which is how it ends 
 
 from collections.abc import Mapping
 from hashlib import sha256
-from types import MappingProxyType
 from typing import Final
 
 from msgspec.structs import replace
@@ -29,7 +28,7 @@ from ledger.succession import acting_for, check_not_former, former_member
 from ledger.supply.roles import QUALITY_KINDS, manufacturer_of
 from ledger.supply.suspects import clear, save_report
 
-_REPORTED: Final[Mapping[Verdict, SuspectReason]] = MappingProxyType(
+_REPORTED: Final[Mapping[Verdict, SuspectReason]] = frozendict(
     {"suspect": "other", "counterfeit": "counterfeit"}
 )
 """The verdicts that are also suspect reports, and the reasons of those reports."""

@@ -5,7 +5,6 @@ node also uses them to refuse a decision, a new shipping or a checked document b
 """
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 from ledger.explanation import Explanation
@@ -15,7 +14,7 @@ _CORRECT: Final = (
     "new eventID."
 )
 
-VIEW_CODES: Final[Mapping[str, Explanation]] = MappingProxyType(
+VIEW_CODES: Final[Mapping[str, Explanation]] = frozendict(
     {
         "amendment.not_permitted": Explanation(
             "Only the manufacturer or a regulator can change this lot's expiry date.",

@@ -5,7 +5,7 @@ state after the last block as `StatePage`s, of which the last is empty.
 """
 
 from collections.abc import Generator, Iterable, Iterator
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 import msgpack  # type: ignore[import-untyped]  # has no type information
 from msgspec import Meta
@@ -24,7 +24,6 @@ from storage.blocks import RESULTS, BlockReader
 from storage.errors import StoreDamaged
 from storage.protocols import Store
 
-T = TypeVar("T")
 ENTRY_BYTES_MAX: Final = BLOCK_BYTES_MAX + RESULTS.bytes_max
 READ_BYTES: Final = 1 << 20
 PAGE_BYTES: Final = 1 << 16
@@ -151,7 +150,7 @@ class ChainReader:
         read."""
         return VerificationFailed(f"{self.place}: {what}")
 
-    def _next(self, codec: Codec[T]) -> T:
+    def _next[T](self, codec: Codec[T]) -> T:
         raw = next(self._frames, None)
         if raw is None:
             raise self.failure("the export is truncated")

@@ -26,7 +26,7 @@ from contextlib import closing, contextmanager, suppress
 from hashlib import sha256
 from itertools import groupby
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from chain.ownership import untagged
 from client.files import write_atomically
@@ -53,7 +53,6 @@ from storage.protocols import Store
 if TYPE_CHECKING:
     from storage.objects import ObjectStore
 
-T = TypeVar("T")
 READERS: Final = 8
 ROUND_S: Final = 0.5
 LISTED_PER_S: Final = 2_000
@@ -305,7 +304,7 @@ class ObjectMover:
             running.update(chunk)
         return untagged(running.digest()) == untagged(digest)
 
-    def _until_closed(self, items: Iterable[T]) -> Iterator[T]:
+    def _until_closed[T](self, items: Iterable[T]) -> Iterator[T]:
         for item in items:
             if self._is_closed:
                 raise ObjectStoreProblem("objects.failing", "the node is stopping")
@@ -374,7 +373,7 @@ def connect(directory: Directory, config: NodeConfig, member: str) -> ObjectStor
             )
         return None
     try:
-        from storage.objects import ObjectStore  # noqa: PLC0415 - optional
+        from storage.objects import ObjectStore  # noqa: PLC0415 - may fail
     except ImportError:
         cause = "storage.objects is set, but the S3 client is not installed"
         raise InvalidSetting(cause, fix="install Medlock with its extra [s3]") from None

@@ -6,13 +6,12 @@ own member's use of it.
 """
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from node.backend import Busy
 from node.clock import Clock
 from p2p.rate import Bucket
 
-T = TypeVar("T")
 WASTE_SHARE: Final = 0.1
 """The share of one core that a peer may waste on envelopes."""
 MEMBER_WASTE_SHARE: Final = 0.025
@@ -58,7 +57,7 @@ class Meter:
         self._member: str | None = None
         self._cpu_s = 0.0
 
-    def run(self, member: str, step: Callable[..., T], *arguments: object) -> T:
+    def run[T](self, member: str, step: Callable[..., T], *arguments: object) -> T:
         """Calls `step`, an expensive check of a transaction that a principal of `member` has
         signed. Raises `Busy` instead if the account for that member is in debt."""
         if self._waste.is_in_debt(member):

@@ -11,7 +11,7 @@ wins.
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from chain.block import BLOCK, Block
 from chain.certificate import CERTIFICATE, Certificate
@@ -43,7 +43,6 @@ ASK_AGAIN_S: Final = RESPONSE_S + 1
 """While a response takes longer than this, the peers that had nothing are asked again at this
 interval. A faulty peer could otherwise stop a node from catching up by responding slowly."""
 
-Found = TypeVar("Found")
 Range = tuple[str, list[tuple[Block, Certificate]]]
 
 
@@ -181,7 +180,7 @@ class Sync:
 
         return await self._ask_peers(ask, lambda _: 1)
 
-    async def _ask_peers(
+    async def _ask_peers[Found](
         self,
         ask: Callable[[str], Awaitable[Found | None]],
         count: Callable[[Found], int],
@@ -230,7 +229,7 @@ class Sync:
             default=None,
         )
 
-    async def _ask_one(
+    async def _ask_one[Found](
         self, member: str, ask: Callable[[str], Awaitable[Found | None]]
     ) -> Found | None:
         """Returns the result of `ask(member)`, which requests blocks from that peer. If the

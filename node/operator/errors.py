@@ -10,7 +10,6 @@ from collections.abc import Mapping
 from enum import IntEnum
 from pathlib import Path
 from shlex import quote
-from types import MappingProxyType
 from typing import Final
 
 from chain.errors import Kind, MedlockError
@@ -45,7 +44,7 @@ class OperatorError(MedlockError):
     number: str
     why: str
     is_private = True
-    details: Mapping[str, object] = MappingProxyType({})
+    details: Mapping[str, object] = frozendict()
     """Extra fields to include when a command prints this error as JSON (`--json`)."""
 
     def __init__(

@@ -223,7 +223,7 @@ def check_new_passphrase(passphrase: bytes) -> None:
 
 def new_passphrase(random: Random) -> bytes:
     """Returns 32 random bytes, encoded as text so that a person can copy them."""
-    return base64.urlsafe_b64encode(random(32)).rstrip(b"=")
+    return base64.urlsafe_b64encode(random(32), padded=False)
 
 
 def find_passphrase(keys_path: Path, configured: Path | None = None) -> bytes:

@@ -2,14 +2,13 @@
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager
-from typing import Final, Literal, Protocol, TypeVar
+from typing import Final, Literal, Protocol
 
 from node.health.warnings import NodeWarning
 from supply_view.answers.findings import Finding
 from supply_view.facts import BlockFacts, Fact
 from supply_view.snapshot import Progress, Snapshot
 
-T = TypeVar("T")
 FaultKind = Literal["unusable", "disk", "stopped", "defect"]
 _TEXTS: Final[dict[FaultKind, tuple[str, str]]] = {
     "unusable": (
@@ -78,7 +77,7 @@ class ViewHost(Protocol):
     def snapshot(self) -> AbstractContextManager[Snapshot]:
         """Returns the view as it is now, for reading. Blocking."""
 
-    async def prepare(self, work: Callable[[], T]) -> T:
+    async def prepare[T](self, work: Callable[[], T]) -> T:
         """Runs blocking work that makes facts, where it delays no vote and no request."""
 
     async def watch(self) -> None:

@@ -4,14 +4,11 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager
 from functools import cached_property
-from typing import TypeVar
 
 from supply_view.answers.findings import Finding
 from supply_view.facts import BlockFacts, Fact
 from supply_view.snapshot import Progress, Snapshot
 from supply_view.view import View
-
-T = TypeVar("T")
 
 
 class MemoryHost:
@@ -53,7 +50,7 @@ class MemoryHost:
     def snapshot(self) -> AbstractContextManager[Snapshot]:
         return self.view.snapshot()
 
-    async def prepare(self, work: Callable[[], T]) -> T:
+    async def prepare[T](self, work: Callable[[], T]) -> T:
         return work()
 
     async def watch(self) -> None:

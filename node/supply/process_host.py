@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from node.supply.folder import Folder
 from node.supply.host import ViewError
@@ -18,7 +18,6 @@ from supply_view.keeper import Keeper, Reply, Request
 from supply_view.snapshot import Progress, Snapshot
 from supply_view.view import WORK_PER_SECOND
 
-T = TypeVar("T")
 WATCH_S: Final = 1.0
 ADD_S_MAX: Final = 300.0
 """A keeper that takes longer to add a batch hangs, because the largest one takes seconds."""
@@ -139,7 +138,7 @@ class ProcessHost:
     def snapshot(self) -> AbstractContextManager[Snapshot]:
         return self._folder.snapshot()
 
-    async def prepare(self, work: Callable[[], T]) -> T:
+    async def prepare[T](self, work: Callable[[], T]) -> T:
         return await self._thread.run(work)
 
     async def watch(self) -> None:
@@ -212,7 +211,7 @@ class ProcessHost:
             process.stop()
         self._local.answer(keeper.Close())
 
-    async def _on_files(self, work: Callable[[], T]) -> T:
+    async def _on_files[T](self, work: Callable[[], T]) -> T:
         """Runs `work` in the host's only thread, and so after all earlier work, even if that was
         canceled."""
         try:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import apsw
 
@@ -23,7 +23,6 @@ from supply_view.conversion import proposed_facts
 from supply_view.snapshot import Snapshot
 from supply_view.view import UnusableViewError
 
-T = TypeVar("T")
 TRIAL_S_MAX: Final = 30.0
 """How long a trial may take, including its wait for earlier ones."""
 
@@ -31,7 +30,7 @@ TRIAL_S_MAX: Final = 30.0
 class _Node(Protocol):
     store: Store
 
-    def in_thread(self, work: Callable[[], T]) -> Awaitable[T]: ...
+    def in_thread[T](self, work: Callable[[], T]) -> Awaitable[T]: ...
 
     def pending(self, transaction_id: bytes) -> bool: ...
 
@@ -48,7 +47,7 @@ class Questions:
         self._metrics = metrics
         self._trying = asyncio.Lock()
 
-    async def read(self, read: Callable[[Snapshot, StateSnapshot], T], wait_s: float) -> T:
+    async def read[T](self, read: Callable[[Snapshot, StateSnapshot], T], wait_s: float) -> T:
         is_current = await self._wait_for_last_block(wait_s)
         host = self._upkeep.host
 

@@ -4,13 +4,12 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from simulator.runtime.loop import OWNER, VirtualLoop
 from simulator.runtime.power_loss import Power
 from simulator.runtime.processor import SIGNATURE_BYTES, Processor
 
-T = TypeVar("T")
 SIGNATURE_S: Final = 100e-6
 """The CPU time that a simulated clock shows for one signature."""
 EPOCH_MS: Final = 1_700_000_000_000
@@ -81,7 +80,7 @@ class InlineWorkers:
         self._slowness = slowness
         self._processor = processor
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         if not self._processor.is_free:
             return await self._run_queued(work)
         draw = self._rng.random()
@@ -99,7 +98,7 @@ class InlineWorkers:
         await asyncio.sleep(wait_s)
         return result
 
-    async def _run_queued(self, work: Callable[[], T]) -> T:
+    async def _run_queued[T](self, work: Callable[[], T]) -> T:
         """Runs `work` on the simulated CPU, with a delay proportional to the bytes it handles."""
         done: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 

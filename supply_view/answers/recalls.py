@@ -8,7 +8,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from operator import itemgetter
-from types import MappingProxyType
 from typing import NamedTuple
 
 from ledger.supply.naming import ANY_GOODS, MADE, is_class, is_lot, is_product
@@ -47,7 +46,7 @@ class Scope(NamedTuple):
 
     names: tuple[str, ...]
     follows_outputs: bool = True
-    added_ms: Mapping[str, int] = MappingProxyType({})
+    added_ms: Mapping[str, int] = frozendict()
 
 
 class Use(NamedTuple):

@@ -5,13 +5,13 @@ run in the order of their positions, so none runs twice in a batch.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import apsw
 from msgspec import msgpack
 
 from supply_view.engine.keys import AFTER_ALL, Counter, Index, encode_key, encode_value
-from supply_view.engine.step import F, Rules, Step, TooCostlyError, take_step
+from supply_view.engine.step import Numbered, Rules, Step, TooCostlyError, take_step
 from supply_view.engine.tables import (
     Amounts,
     Tables,
@@ -20,8 +20,6 @@ from supply_view.engine.tables import (
     read_value,
     with_parts,
 )
-
-P = TypeVar("P")
 
 UNLIMITED: Final = 1 << 62
 _PARTS_PER_WORK: Final = 20
@@ -52,7 +50,7 @@ def prepare_writer(database: apsw.Connection) -> None:
     database.execute("CREATE TEMP TABLE due (position PRIMARY KEY) WITHOUT ROWID")
 
 
-class Batch(Tables[F]):
+class Batch[F: Numbered](Tables[F]):
     """One run of the engine, inside the caller's transaction.
 
     It raises `TooCostlyError` once it has visited more than `work_max` keys and rows of history, so
@@ -96,7 +94,7 @@ class Batch(Tables[F]):
             self.spend(1)
             yield fact
 
-    def sums(self, key: Counter[P], position: bytes = AFTER_ALL) -> Mapping[P, int]:
+    def sums[P](self, key: Counter[P], position: bytes = AFTER_ALL) -> Mapping[P, int]:
         """Goes back from the present totals once, and then forward as the steps advance."""
         encoded = encode_key(key)
         if encoded in self._sums:

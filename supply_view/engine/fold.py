@@ -6,13 +6,10 @@
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from heapq import heapify, heappop, heappush
-from typing import Any, TypeVar
+from typing import Any
 
 from supply_view.engine.keys import Cell, Counter, Index, Row
 from supply_view.engine.step import Numbered, Rules, Source, Step, take_step
-
-V = TypeVar("V")
-P = TypeVar("P")
 
 
 class Fold[F: Numbered]:
@@ -51,13 +48,13 @@ class Fold[F: Numbered]:
             self.rows[row, position] = value
         return step
 
-    def cell(self, key: Cell[V], position: bytes) -> V | None:
+    def cell[V](self, key: Cell[V], position: bytes) -> V | None:
         value: V | None = self.cells.get(key)
         if value is None and self._base is not None:
             return self._base.cell(key, position)
         return value
 
-    def sums(self, key: Counter[P], position: bytes) -> Mapping[P, int]:
+    def sums[P](self, key: Counter[P], position: bytes) -> Mapping[P, int]:
         totals = self.totals.get(key, {})
         if self._base is None:
             return totals

@@ -2,16 +2,13 @@
 
 import logging
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import apsw
 
 from supply_view.engine.keys import Cell, Counter, Index, Row
 
 _LOG: Final = logging.getLogger("medlock.supply_view")
-
-V = TypeVar("V")
-P = TypeVar("P")
 
 
 class Numbered(Protocol):
@@ -28,10 +25,6 @@ class Numbered(Protocol):
     def committed_ms(self) -> int: ...
 
 
-F = TypeVar("F", bound=Numbered)
-F_co = TypeVar("F_co", bound=Numbered, covariant=True)
-
-
 class TooCostlyError(Exception):
     """Raised when facts have used up their budget of work."""
 
@@ -40,14 +33,14 @@ class UnusableViewError(Exception):
     """Raised if a view's file is damaged, or was written by other rules. Rebuild the view."""
 
 
-class Source(Protocol[F_co]):
+class Source[F: Numbered](Protocol):
     """The result of all steps before a position."""
 
-    def cell(self, key: Cell[V], position: bytes) -> V | None: ...
+    def cell[V](self, key: Cell[V], position: bytes) -> V | None: ...
 
-    def sums(self, key: Counter[P], position: bytes) -> Mapping[P, int]: ...
+    def sums[P](self, key: Counter[P], position: bytes) -> Mapping[P, int]: ...
 
-    def latest_facts(self, key: Index, before: int) -> Iterator[F_co]:
+    def latest_facts(self, key: Index, before: int) -> Iterator[F]:
         """Yields the facts under `key` whose numbers are below `before`, newest first."""
 
 
@@ -66,7 +59,7 @@ class Step[F: Numbered]:
         self.retry: F | None = None
         """The part of the fact that must be tried again at a later position."""
 
-    def get(self, key: Cell[V]) -> V | None:
+    def get[V](self, key: Cell[V]) -> V | None:
         try:
             value: V | None = self._cells[key]
         except KeyError:
@@ -80,17 +73,17 @@ class Step[F: Numbered]:
             if key not in self._cells:
                 self._cells[key] = self.read_cells[key] = value
 
-    def put(self, key: Cell[V], value: V) -> None:
+    def put[V](self, key: Cell[V], value: V) -> None:
         self.get(key)  # The engine needs the old value to see whether anything has changed.
         self._cells[key] = value
 
-    def add(self, key: Counter[P], part: P, amount: int) -> None:
+    def add[P](self, key: Counter[P], part: P, amount: int) -> None:
         additions = self._additions.get(key)
         if additions is None:
             additions = self._additions[key] = {}
         additions[part] = additions.get(part, 0) + amount
 
-    def sums(self, key: Counter[P]) -> dict[P, int]:
+    def sums[P](self, key: Counter[P]) -> dict[P, int]:
         """Returns a counter's parts that are not zero, sorted."""
         if key not in self.read_sums:
             self.read_sums[key] = self._source.sums(key, self.position)
@@ -99,7 +92,7 @@ class Step[F: Numbered]:
             sums[part] = sums.get(part, 0) + amount
         return {part: amount for part, amount in sorted(sums.items()) if amount}
 
-    def emit(self, key: Row[V], value: V) -> None:
+    def emit[V](self, key: Row[V], value: V) -> None:
         self.rows[key] = value
 
     def latest_facts(self, key: Index, before: int) -> Iterator[F]:
@@ -126,7 +119,7 @@ class Step[F: Numbered]:
         return changed
 
 
-class Rules(Protocol[F]):
+class Rules[F: Numbered](Protocol):
     """What the engine evaluates."""
 
     def position(self, fact: F) -> bytes:

@@ -9,7 +9,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import batched, groupby, islice
 from operator import itemgetter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakSet
 
 import apsw
@@ -31,10 +31,6 @@ from supply_view.engine.keys import (
     value_decoder,
 )
 from supply_view.engine.step import Numbered, Rules, UnusableViewError
-
-V = TypeVar("V")
-P = TypeVar("P")
-K = TypeVar("K", bound=Key)
 
 SCHEMA: Final = """
     CREATE TABLE fact (number INTEGER PRIMARY KEY, committed_ms, fact);
@@ -171,7 +167,7 @@ class Tables[F: Numbered]:
             numbers.update(number for (number,) in self.database.execute(query, chunk))
         return numbers
 
-    def entries(self, table: type[K], *fields: object) -> Iterator[tuple[K, int]]:
+    def entries[K: Key](self, table: type[K], *fields: object) -> Iterator[tuple[K, int]]:
         """Yields the key and fact number of each entry of an index with these first `fields`."""
         prefix = prefix_of(table, *fields)
         query = "SELECT key, number FROM entry WHERE key >= ? AND key < ? ORDER BY key, number"
@@ -202,7 +198,7 @@ class Tables[F: Numbered]:
 
     # Cells.
 
-    def cell(self, key: Cell[V], position: bytes = AFTER_ALL) -> V | None:
+    def cell[V](self, key: Cell[V], position: bytes = AFTER_ALL) -> V | None:
         stored = self.stored_cell(encode_key(key), position)
         if stored is None:
             return None
@@ -225,7 +221,7 @@ class Tables[F: Numbered]:
         stored: bytes | None = self._cursor.execute(query, (key, position)).get
         return stored
 
-    def versions(self, key: Cell[V]) -> Iterator[tuple[bytes, V]]:
+    def versions[V](self, key: Cell[V]) -> Iterator[tuple[bytes, V]]:
         """Yields each value that a cell has had, with the position of the step that wrote it."""
         query = "SELECT position, value FROM cell WHERE key = ? ORDER BY position"
         for position, stored in self._stream(query, (encode_key(key),)):
@@ -233,7 +229,7 @@ class Tables[F: Numbered]:
 
     # Counters.
 
-    def sums(self, key: Counter[P], position: bytes = AFTER_ALL) -> Mapping[P, int]:
+    def sums[P](self, key: Counter[P], position: bytes = AFTER_ALL) -> Mapping[P, int]:
         """Returns a counter's amounts. As of an earlier position, some of them can be zero."""
         encoded = encode_key(key)
         amounts = self.totals(encoded)
@@ -267,7 +263,7 @@ class Tables[F: Numbered]:
     def spend(self, work: int) -> None:
         """Lets a writer count its work. A reader has no budget."""
 
-    def additions(
+    def additions[P](
         self, key: Counter[P], start: bytes = b""
     ) -> Iterator[tuple[bytes, dict[P, int]]]:
         """Yields the position of each step that changed a counter, and what it added."""
@@ -275,19 +271,19 @@ class Tables[F: Numbered]:
         for position, stored in self._stream(query, (encode_key(key), start)):
             yield position, with_parts(key, read_amounts(stored))
 
-    def counters(self, table: type[K], *fields: object) -> Iterator[K]:
+    def counters[K: Key](self, table: type[K], *fields: object) -> Iterator[K]:
         """Yields the keys with these first `fields` of the counters that are not zero."""
         return self._distinct("total", table, fields)
 
     # Rows.
 
-    def values(self, key: Row[V], start: bytes = b"") -> Iterator[tuple[bytes, V]]:
+    def values[V](self, key: Row[V], start: bytes = b"") -> Iterator[tuple[bytes, V]]:
         """Yields the position of each step from `start` on that emitted a row, and its value."""
         query = "SELECT position, value FROM output WHERE key = ? AND position >= ? ORDER BY 1"
         for position, stored in self._stream(query, (encode_key(key), start)):
             yield position, read_value(value_decoder(type(key)).decode, stored)
 
-    def rows(
+    def rows[K: Key](
         self, table: type[K], *fields: object, start: object = None
     ) -> Iterator[tuple[K, Any]]:
         """Yields the key and value of each row with these first `fields`. If `start` is given, the
@@ -301,7 +297,7 @@ class Tables[F: Numbered]:
             row = read_value(key_decoder(table).decode, key)
             yield row, read_value(value_decoder(table).decode, stored)
 
-    def row_keys(self, table: type[K], *fields: object) -> Iterator[K]:
+    def row_keys[K: Key](self, table: type[K], *fields: object) -> Iterator[K]:
         """Yields each key with these first `fields` once, however many steps have emitted it."""
         return self._distinct("output", table, fields)
 
@@ -315,10 +311,12 @@ class Tables[F: Numbered]:
             yield field
             start = prefix_of(table, field) + AFTER_ALL
 
-    def index_keys(self, table: type[K], *fields: object) -> Iterator[K]:
+    def index_keys[K: Key](self, table: type[K], *fields: object) -> Iterator[K]:
         return self._distinct("entry", table, fields)
 
-    def _distinct(self, name: str, table: type[K], fields: tuple[object, ...]) -> Iterator[K]:
+    def _distinct[K: Key](
+        self, name: str, table: type[K], fields: tuple[object, ...]
+    ) -> Iterator[K]:
         prefix = prefix_of(table, *fields)
         query = f"SELECT min(key) FROM {name} WHERE key > ? AND key < ?"  # noqa: S608
         key = prefix

@@ -70,7 +70,9 @@ async def _connect(
         "scope": "launch/patient patient/*.rs",
         "state": "bench",
         "aud": base + BASE,
-        "code_challenge": urlsafe_b64encode(sha256(verifier.encode()).digest()).decode().strip("="),
+        "code_challenge": urlsafe_b64encode(
+            sha256(verifier.encode()).digest(), padded=False
+        ).decode(),
         "code_challenge_method": "S256",
     }
     async with session.get("/auth/authorize", params=query, allow_redirects=False) as response:

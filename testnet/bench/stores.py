@@ -10,6 +10,7 @@ from gateway.database.errors import DatabaseProblem
 from node.operator.errors import InvalidArgument
 from testnet.bench.hospital import Hospital
 from testnet.bench.machine import written_bytes
+lazy from gateway.database.postgresql import PostgresqlConnection
 
 _TABLES: Final = "FROM pg_tables WHERE schemaname NOT IN ('pg_catalog', 'information_schema')"
 
@@ -60,7 +61,6 @@ class PostgresqlStore:
         return self._number(f"SELECT sum(pg_total_relation_size({table})) {_TABLES}")
 
     def _number(self, sql: str) -> int:
-        from gateway.database.postgresql import PostgresqlConnection  # noqa: PLC0415 - optional
 
         with closing(PostgresqlConnection(self.url, lambda: RESPONSE_S)) as connection:
             return int(connection.value(sql))

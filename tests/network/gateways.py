@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from io import BytesIO
 from pathlib import Path
 from shutil import copytree
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 import pytest
@@ -50,7 +50,6 @@ STAFF = (("doctor-a", "clinician", A), ("doctor-b", "clinician", B), ("auditor-a
 VOTERS = (A, "manufacturer", "wholesaler", "pharmacy")
 """Over two thirds of the members other than hospital B. The pharmacy votes without a node."""
 DAY_MS = 86_400_000
-T = TypeVar("T")
 
 
 @dataclass
@@ -253,7 +252,7 @@ class Gateways:
         async with self.network.api(node) as api:
             return [each async for each in api.items(endpoints.KEY_GRANTS, pseudonym)]
 
-    async def wait_for_entry(self, node: str, key: bytes, codec: Codec[T]) -> T:
+    async def wait_for_entry[T](self, node: str, key: bytes, codec: Codec[T]) -> T:
         """Waits until the state has `key`, verifies the proof and returns the entry."""
         genesis = load_genesis(self.network.path / "genesis.json")
         async with self.network.api(node) as api:

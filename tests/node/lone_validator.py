@@ -3,7 +3,7 @@
 from collections.abc import Coroutine
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from chain.block import BLOCK, Block
 from chain.certificate import CERTIFICATE, COMMIT, Certificate, Commit, Seal
@@ -27,7 +27,6 @@ from simulator.simulation import Simulation
 
 OTHERS: Final = ("a", "b", "c")
 """The other validators, which form a quorum. The first is the primary of view 0."""
-T = TypeVar("T")
 
 
 class _PenaltyRecorder(Observer):
@@ -66,7 +65,7 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
         """The current time on the node's clock."""
         return self.node.parts.clock.wall_ms()
 
-    def result(self, work: Coroutine[Any, Any, T]) -> T:
+    def result[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Runs the simulation until `work` completes, and returns its result."""
         task = self.simulation.loop.create_task(work, context=self._process.context)
         self.simulation.until(task.done)

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -19,7 +19,6 @@ from simulator.simulation import Simulation
 
 pytestmark = pytest.mark.long
 
-T = TypeVar("T")
 BLOCK_TRANSACTIONS = 128
 TRANSACTIONS = 256
 
@@ -44,7 +43,7 @@ class Processor:
     def __init__(self, *_: object) -> None:
         self._free_at = {True: 0.0, False: 0.0}
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         meter, before = self.meter, self.meter.work
         meter.is_block = True
         result = work()

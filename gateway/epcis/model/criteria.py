@@ -8,7 +8,6 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from decimal import Decimal
-from types import MappingProxyType
 from typing import Final, Literal, Protocol
 
 from gateway.epcis.model.facets import PRODUCT, Facets, number_text
@@ -16,7 +15,7 @@ from gateway.epcis.model.facets import PRODUCT, Facets, number_text
 Term = tuple[str, str]
 """An index term: a (field name, value) pair. An empty value means only that the field exists."""
 Comparison = Literal["GT", "GE", "LT", "LE", "EQ"]
-_COMPARE: Final[Mapping[str, Callable[[Decimal | int, Decimal | int], bool]]] = MappingProxyType(
+_COMPARE: Final[Mapping[str, Callable[[Decimal | int, Decimal | int], bool]]] = frozendict(
     {"GT": operator.gt, "GE": operator.ge, "LT": operator.lt, "LE": operator.le, "EQ": operator.eq}
 )
 

@@ -7,7 +7,6 @@ Unrecognized text is its own name.
 
 import re
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage
@@ -18,7 +17,7 @@ from client.epcis.vocabulary import Vocabulary
 Prefixes = Mapping[str, str]
 """Maps the prefixes of a JSON-LD context to their IRIs."""
 
-STANDARD_PREFIXES: Final[Prefixes] = MappingProxyType(
+STANDARD_PREFIXES: Final[Prefixes] = frozendict(
     {
         "cbv": "https://ref.gs1.org/cbv/",
         "cbvmda": "urn:epcglobal:cbv:mda:",

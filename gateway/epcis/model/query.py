@@ -8,7 +8,6 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from decimal import Decimal
-from types import MappingProxyType
 from typing import Final, Literal, NamedTuple, cast, get_args
 
 from chain.errors import InvalidMessage
@@ -53,7 +52,7 @@ EVENTS_MAX: Final = 1_000_000
 
 Order = Literal["ASC", "DESC"]
 
-_WORDS: Final[Mapping[str, str]] = MappingProxyType(
+_WORDS: Final[Mapping[str, str]] = frozendict(
     {
         "eventType": "eventType",
         "EQ_action": "action",
@@ -67,7 +66,7 @@ _WORDS: Final[Mapping[str, str]] = MappingProxyType(
         "EQ_component": "component",
     }
 )
-_IDENTIFIERS: Final[Mapping[str, str]] = MappingProxyType(
+_IDENTIFIERS: Final[Mapping[str, str]] = frozendict(
     {
         "EQ_readPoint": "readPoint",
         "EQ_bizLocation": "bizLocation",
@@ -85,7 +84,7 @@ _IDENTIFIERS: Final[Mapping[str, str]] = MappingProxyType(
         "EQ_uriValue": "uriValue",
     }
 )
-_MATCHES: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
+_MATCHES: Final[Mapping[str, tuple[str, ...]]] = frozendict(
     {
         "MATCH_epc": ("epc",),
         "MATCH_parentID": ("parentID",),
@@ -123,7 +122,7 @@ _EXISTS: Final = {
     "EXISTS_errorDeclaration": "errorDeclaration",
     "EXISTS_sensorElementList": "sensorElementList",
 }
-_TIMES: Final[Mapping[str, str]] = MappingProxyType(
+_TIMES: Final[Mapping[str, str]] = frozendict(
     {
         f"{comparison}_{facet}": facet
         for comparison in ("GE", "LT")
@@ -542,7 +541,7 @@ def pattern_of(text: str, field: str) -> Pattern | None:
     return Pattern(re.compile(rf"{ai}/{begins}"), None)
 
 
-_PATTERNS: Final[Mapping[str, tuple[str, str]]] = MappingProxyType(
+_PATTERNS: Final[Mapping[str, tuple[str, str]]] = frozendict(
     {
         "sgtin": (r"\d{}", "01"),
         "sscc": (r"\d{}", "00"),

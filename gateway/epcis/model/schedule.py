@@ -9,12 +9,11 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from types import MappingProxyType
 from typing import Final
 
 from gateway.epcis.problem import EpcisProblem
 
-FIELDS: Final[Mapping[str, range]] = MappingProxyType(
+FIELDS: Final[Mapping[str, range]] = frozendict(
     {
         "second": range(60),
         "minute": range(60),

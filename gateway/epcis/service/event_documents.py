@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from chain.errors import InvalidMessage
 from client.crypto.category import CategoryKey, CategoryName
@@ -21,7 +21,6 @@ from ledger.schema.goods import EVENT, EventEntry
 from ledger.supply.lookups import event_number, recording_number
 from node.backend import Busy
 
-T = TypeVar("T")
 FindKey = Callable[[CategoryName], Awaitable[CategoryKey | None]]
 _LOG: Final = logging.getLogger("medlock.gateway")
 EVENT_BYTES_MAX: Final = DOCUMENT_BYTES_MAX
@@ -90,7 +89,7 @@ class EventDocuments:
                     found[event.number] = first
         return found
 
-    async def open(
+    async def open[T](
         self,
         numbers: Iterable[int],
         use: Callable[[Iterator[Opened | Missing]], T],

@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
-from typing import Self, TypeVar
+from typing import Self
 
 from chain.codec import Codec
 from chain.genesis import Parameters
@@ -33,8 +33,6 @@ from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
 from supply_view.answers.goods import container_of, exports_of
 from supply_view.snapshot import Snapshot
-
-T = TypeVar("T")
 
 
 class LocalLedger:
@@ -73,7 +71,7 @@ class LocalLedger:
     def builder(self) -> TransactionBuilder:
         return self._chain.builder(self._seed)
 
-    async def value(self, key: bytes, codec: Codec[T]) -> T | None:
+    async def value[T](self, key: bytes, codec: Codec[T]) -> T | None:
         return await self.in_thread(lambda: decoded(self._chain.state).read(key, codec))
 
     async def parameters(self) -> Parameters:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, tzinfo
 from functools import cache, lru_cache, partial
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from client.bundle import objects_at
 from client.fhir_json import Number, Value, compact
@@ -64,7 +64,6 @@ from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold, fold_code, sound
 from gateway.fhir.supported import GOODS_TYPES, TRAILS, USED_TYPES, USING_TYPES
 from ledger.ids import owner_of
 
-_T = TypeVar("_T")
 _Code = tuple[str | None, str]
 _Names = tuple[str, ...]
 
@@ -355,7 +354,9 @@ class _Extraction:
         and value. `pair` names its two parts, and `table` has the search parameters by name."""
         coded, valued = sorted(map(table.__getitem__, pair.names), key=code_first)
 
-        def pairs(read: Callable[[tuple[Value, ...]], Iterable[_T]]) -> Iterator[tuple[_Code, _T]]:
+        def pairs[T](
+            read: Callable[[tuple[Value, ...]], Iterable[T]],
+        ) -> Iterator[tuple[_Code, T]]:
             for repetition in _flat(resource.get(pair.within, [])):
                 alone = {pair.within: repetition}
                 values = list(read(tuple(_values(valued, alone))))
@@ -371,11 +372,11 @@ class _Extraction:
         else:
             self._keep_derived(self.quantities, valued, pairs(_quantities))
 
-    def _keep_derived(
+    def _keep_derived[T](
         self,
-        kept: dict[str, tuple[_T, ...]],
+        kept: dict[str, tuple[T, ...]],
         parameter: Parameter,
-        found: Iterator[tuple[_Code, _T]],
+        found: Iterator[tuple[_Code, T]],
     ) -> None:
         # Allow twice as many, because each code is indexed with and without its system.
         for code, value in dict.fromkeys(islice(found, 2 * self.values_max)):
@@ -384,8 +385,8 @@ class _Extraction:
         if next(found, None) and parameter.name not in self.cut:
             self.cut.append(parameter.name)
 
-    def _keep(
-        self, kept: dict[str, tuple[_T, ...]], parameter: Parameter, found: Iterable[_T]
+    def _keep[T](
+        self, kept: dict[str, tuple[T, ...]], parameter: Parameter, found: Iterable[T]
     ) -> bool:
         distinct = tuple(dict.fromkeys(found))
         values_max = self.values_max * (REFERENCES_FACTOR if parameter.kind == "reference" else 1)

@@ -9,7 +9,7 @@ import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Final, TypeVar, cast, get_args
+from typing import Final, cast, get_args
 
 from aiohttp import web
 
@@ -30,7 +30,6 @@ from gateway.http.fhir.negotiation import accepts
 from node.api.server.bodies import in_utf8, read_bounded
 from node.api.server.calls import Call
 
-T = TypeVar("T")
 BASE: Final = "/epcis"
 JSON: Final = "application/json"
 LD_JSON: Final = "application/ld+json"
@@ -114,7 +113,7 @@ class RequestContext:
         """Reserves memory for the response. Raises an error if there is none, or no caller."""
         self.call.held_response.reserve(size)
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         return await self.chain.in_thread(work)
 
     async def document(self) -> dict[str, Value]:

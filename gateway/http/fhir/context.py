@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
 from email.utils import formatdate
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import unquote
 
 from aiohttp import web
@@ -39,7 +39,6 @@ from node.api.server.bodies import in_utf8, read_bounded, read_pairs
 from node.api.server.calls import Call
 from node.backend import Busy
 
-T = TypeVar("T")
 BASE: Final = "/fhir/R4"
 _BODY: Final = web.RequestKey("fhir_body", bytes)
 
@@ -109,7 +108,7 @@ class RequestContext:
         reserve(1)  # Without any room, not even the search should be logged.
         return replace(self, repository=self.repository.reserving(reserve))
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         return await self.store.chain.in_thread(work)
 
     @property
@@ -119,7 +118,9 @@ class RequestContext:
         is_emergency = self.caller.requester.purpose == EMERGENCY_PURPOSE
         return {"Medlock-Warning": "search.emergency"} if is_emergency else {}
 
-    async def body(self, use: Callable[[Value], T], media_types: tuple[str, ...] = JSON_TYPES) -> T:
+    async def body[T](
+        self, use: Callable[[Value], T], media_types: tuple[str, ...] = JSON_TYPES
+    ) -> T:
         """Parses the JSON body and passes it to `use`, in one trip to a thread. Its `Content-Type`
         must be one of `media_types`."""
         if self.entry is not None:

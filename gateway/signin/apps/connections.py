@@ -189,7 +189,7 @@ class Connections:
         if code is None:
             # SMART lets an app omit its ID when it refreshes.
             return form.get("client_id", client_id) == client_id
-        challenge = urlsafe_b64encode(_digest(form.get("code_verifier", ""))).decode().rstrip("=")
+        challenge = urlsafe_b64encode(_digest(form.get("code_verifier", "")), padded=False).decode()
         sent = form.get("client_id"), form.get("redirect_uri"), challenge
         is_fresh = self._chain.clock.real_ms() < code.expires_ms
         return is_fresh and sent == (client_id, code.redirect_uri, code.challenge)

@@ -124,7 +124,7 @@ class Provider:
     async def authorization_url(self, redirect: str, state: str, nonce: str, verifier: str) -> str:
         """Returns the provider URL that the browser navigates to for sign-in. The arguments are the
         OAuth redirect URI and state, the OpenID Connect nonce, and the PKCE code verifier."""
-        challenge = base64.urlsafe_b64encode(sha256(verifier.encode()).digest()).rstrip(b"=")
+        challenge = base64.urlsafe_b64encode(sha256(verifier.encode()).digest(), padded=False)
         query = {
             "response_type": "code",
             "client_id": self._settings.client_id,

@@ -5,7 +5,6 @@ sensor alert. The supply view applies the result.
 """
 
 from collections.abc import Iterator, Mapping
-from types import MappingProxyType
 from typing import Final, Literal
 
 from ledger.schema.goods import EventEntry, SupplyCapture
@@ -14,7 +13,7 @@ from ledger.schema.supply_fields import ENDS
 Verdict = Literal["hold", "release"]
 """An event's effect on goods: `hold` blocks their sale and use, and `release` allows them."""
 
-STEPS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
+STEPS: Final[Mapping[str, Verdict | None]] = frozendict(
     {
         "accepting": None,
         "arriving": None,
@@ -64,7 +63,7 @@ STEPS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
     }
 )
 
-DISPOSITIONS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
+DISPOSITIONS: Final[Mapping[str, Verdict | None]] = frozendict(
     {
         # This is an item's initial disposition even if its lot is held, so it lifts nothing.
         "active": None,
@@ -109,7 +108,7 @@ DISPOSITIONS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
     }
 )
 
-ALERTS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
+ALERTS: Final[Mapping[str, Verdict | None]] = frozendict(
     {
         "ALARM_CONDITION": "hold",
         # The sensor failed. Goods that go unmeasured for too long are held anyway.
@@ -119,7 +118,7 @@ ALERTS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
 
 _DECIDING: Final = ("inspecting", "repairing")
 """The business steps that are a decision about quality. A custom one could be a mere put-away."""
-_OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
+_OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = frozendict(
     {"hold": "release", "release": "hold", None: None}
 )
 

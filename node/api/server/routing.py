@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import wraps
 from types import NoneType
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from aiohttp import web
 from msgspec import structs
@@ -20,8 +20,7 @@ from node.api.server.paging import with_product_names
 from node.api.server.parameters import Parameter
 from node.api.server.problems import Explain
 
-T = TypeVar("T")
-Handler = Callable[[Call], Awaitable[T]]
+type Handler[T] = Callable[[Call], Awaitable[T]]
 Respond = Handler[web.StreamResponse]
 type BodyHandler[B, R] = Callable[[Call, B], Awaitable[R]]
 METHODS: Final = ("GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
@@ -104,7 +103,7 @@ class Router(list[Route]):
     docstring the summary, and the rest the description.
     """
 
-    def get(
+    def get[T](
         self, endpoint: Endpoint[T], access: Access, *parameters: Parameter, **options: Any
     ) -> Callable[[Handler[T]], Handler[T]]:
         """Returns a decorator that registers a GET handler for `endpoint`, which defines the path

@@ -91,7 +91,7 @@ def _count(bundle: bytes | None, *, native: bool) -> dict[str, Cost]:
         if any(entry.code == _COMPILE for entry in imports.getstats()):
             print("Bytecode cannot be saved, so node start counts too many calls.", file=sys.stderr)
         # An earlier import would load the node's modules before they are counted.
-        from testnet.bench.cost.operations import count_operations  # noqa: PLC0415
+        from testnet.bench.cost.operations import count_operations  # noqa: PLC0415 - so only now
 
         # The importer is part of the command line, which is a layer above this package.
         importer = import_module(_PREFIX + "cli.dev.bench").import_folder

@@ -11,7 +11,7 @@ from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final, TypeVar
+from typing import Final
 from unittest.mock import patch
 
 import apsw
@@ -39,7 +39,6 @@ from testnet.goods import events
 from testnet.network import operating
 from testnet.state import Testnet
 
-T = TypeVar("T")
 WARM_UPS: Final = 2
 """How many inputs of each operation only fill the nodes' caches, and are not counted."""
 BATCH_TRANSACTIONS: Final = 250
@@ -130,7 +129,7 @@ class _Run:
         connection = operating(self._testnet, name, WAIT_S, wallet)
         return await self._cleanup.enter_async_context(connection)
 
-    async def _count(
+    async def _count[T](
         self, name: str, step: Callable[[T], Awaitable[object]], inputs: Sequence[T], size: int = 1
     ) -> None:
         """Counts the work of `step` on `inputs`, each of which stands for `size` operations."""

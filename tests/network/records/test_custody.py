@@ -3,7 +3,6 @@
 from contextlib import suppress
 from http import HTTPStatus
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -23,7 +22,6 @@ from tests.network.harness import NODES, Testnet, in_half_an_hour_ms
 from tests.support.randomness import random_bytes
 from tests.support.waiting import async_until
 
-T = TypeVar("T")
 pytestmark = pytest.mark.network
 A, B = "hospital-a", "hospital-b"
 CANARY = b'{"resourceType":"Condition","note":"a canary that is sealed"}'
@@ -87,13 +85,13 @@ class Case:
             block = await api.get_json(f"/v1/blocks/{height}")
         return access_id(access, block["header"]["timestamp_ms"])
 
-    async def entry(self, node: str, key: bytes, codec: Codec[T]) -> T | None:
+    async def entry[T](self, node: str, key: bytes, codec: Codec[T]) -> T | None:
         """Returns the proven state entry for `key`, or None if there is none."""
         async with self.network.api(node) as api:
             response = await api.state(key, load_genesis(self.network.path / "genesis.json"))
         return None if response.value is None else codec.decode(response.value)
 
-    async def wait_for_entry(self, node: str, key: bytes, codec: Codec[T]) -> T:
+    async def wait_for_entry[T](self, node: str, key: bytes, codec: Codec[T]) -> T:
         """Waits until the state has `key`, and returns the entry."""
         found = await async_until(lambda: self.entry(node, key, codec))
         assert found is not None

@@ -10,7 +10,7 @@ from contextvars import copy_context
 from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar, cast
+from typing import Any, ClassVar, cast
 
 from prometheus_client import CollectorRegistry
 
@@ -57,7 +57,6 @@ from storage.protocols import StateSnapshot
 from supply_view.answers.findings import Finding
 from supply_view.snapshot import Snapshot
 
-T = TypeVar("T")
 ME = "hospital-a"
 START_MS = 1_700_000_000_000
 HOUR_MS = 3_600_000
@@ -346,7 +345,7 @@ class Solo:
     def fresh(self, height: int) -> FreshBlock | None:
         return self._waiting.fresh(height)
 
-    async def read_goods(
+    async def read_goods[T](
         self, read: Callable[[Snapshot, StateSnapshot], T], *, wait_s: float = VIEW_WAIT_S
     ) -> T:
         return await self._goods.read(read, wait_s)
@@ -363,7 +362,7 @@ class Solo:
     async def obtain(self, hashes: Sequence[bytes], *, required: bool = True) -> None:
         """Does nothing, because a node without peers has nobody to ask."""
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         if self.uses_threads:
             return await asyncio.to_thread(work)
         # Other tasks run before and after the work, as they would around a thread.

@@ -6,7 +6,7 @@ cover the forged one. A new kind of signature needs an example here.
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any, Final, TypeVar, get_args
+from typing import Any, Final, get_args
 
 import pytest
 from msgspec import inspect, msgpack
@@ -69,7 +69,6 @@ STRANGER: Final = "e"
 NOT_FROM_PEERS: Final = {"adopted", "entry", "message", "proposal", "receipt", "vote_record"}
 """Codecs with signatures that peers never send directly: files, receipts, state entries, and
 messages (which arrive inside packets)."""
-T = TypeVar("T")
 
 
 class Forgery:
@@ -85,7 +84,7 @@ class Forgery:
         """Returns the forgery that makes the next wrong choice."""
         return Forgery(self._number + 1)
 
-    def choose(self, right: T, wrong: Mapping[str, T]) -> T:
+    def choose[T](self, right: T, wrong: Mapping[str, T]) -> T:
         """Returns `right`, unless this forgery's choice is one of `wrong`."""
         if 0 <= self._left < len(wrong):
             self.what, right = list(wrong.items())[self._left]
