@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from chain.errors import InvalidMessage
-from client.fhir_json import Value, below, parse
+from chain.exact_json import Value, below, parse
 
 _BUNDLE_TYPES: Final = ("transaction", "collection")
 """The accepted Bundle types. A batch is excluded because it is not stored atomically."""

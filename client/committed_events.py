@@ -4,12 +4,12 @@ from typing import Final
 
 from chain.errors import InvalidMessage
 from client.api import Client
-from client.epcis.document import parse_document
-from client.epcis.events import Event
 from client.epcis_reading import document_name, open_document
 from client.errors import ApiError, NotARecipient, Tampered
 from client.reading import RecordReader
 from ledger.schema.goods import EventEntry
+from supply.epcis.document import parse_document
+from supply.epcis.events import Event
 
 _GONE: Final = frozenset({404, 410})
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from chain.errors import InvalidMessage
-from client.fhir_json import Value, compact, parse
+from chain.exact_json import Value, compact, parse
 
 Object = dict[str, Value]
 

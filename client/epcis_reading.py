@@ -14,13 +14,13 @@ from msgspec.structs import replace
 from chain.ownership import is_hash_of
 from client.crypto.category import CategoryKey, CategoryName
 from client.crypto.content import content_id_of, open_content
-from client.epcis.events import Event
-from client.epcis.facts import NO_KEYS, capture_of, serials_named
 from client.errors import Tampered
 from client.event_capture import event_key, own_key
 from ledger.ids import event_record, organization_owner
 from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.supply.events.facts import facts_of
+from supply.epcis.events import Event
+from supply.epcis.facts import NO_KEYS, capture_of, serials_named
 
 _PLAINTEXT_FACTS: Final = (
     "kind",

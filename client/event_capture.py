@@ -13,16 +13,16 @@ from typing import Final, Literal
 from msgspec.structs import replace
 
 from chain.codec import Record
+from chain.exact_json import canonical
 from chain.types import Hash
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey
-from client.epcis.event_hash import event_hash_id
-from client.epcis.events import Event
-from client.epcis.facts import declaration_key, parties_named, products_named
-from client.fhir_json import canonical
 from ledger.ids import event_category, organization_owner
 from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.schema.supply_fields import EventKey
+from supply.epcis.event_hash import event_hash_id
+from supply.epcis.events import Event
+from supply.epcis.facts import declaration_key, parties_named, products_named
 
 EVENTS_MAX: Final = 64
 """The maximum number of events in one transaction."""

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from typing import Final
 from urllib.parse import unquote
 
+from chain.exact_json import Value, canonical, parse
 from client import endpoints
 from client.api import Client
 from client.bundle import objects_at, read_entries
 from client.errors import ApiError, OutcomeUnknown, gateway_error
-from client.fhir_json import Value, canonical, parse
 from client.wire import CATEGORY_SYSTEM, IDEMPOTENCY_HEADER, PATIENT_HEADER
 from ledger.ids import organization_owner, owner_of
 

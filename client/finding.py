@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from chain.exact_json import Value, canonical
 from client.errors import UsageError
-from client.fhir_json import Value, canonical
 from client.transport import Request, Transport
 from ledger.schema.discovery import Grade
 from ledger.schema.fields import Purpose

@@ -4,8 +4,8 @@ import re
 from collections.abc import Collection, Iterator
 from typing import Final
 
+from chain.exact_json import Value, compact
 from client.bundle import objects_at
-from client.fhir_json import Value, compact
 
 _HARMLESS: Final = {
     re.compile(r"(.*v3[-/]Confidentiality|(urn:oid:)?2\.16\.840\.1\.113883\.5\.25|)"): "U L M N",

@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from chain.errors import InvalidMessage, Kind
+from chain.exact_json import canonical, parse
 from chain.genesis import Genesis
 from chain.lineage import Checkpoint
 from chain.ownership import owned
@@ -29,7 +30,6 @@ from client.categories import GENERAL, category_tag, find_category
 from client.consents import add_grant
 from client.crypto.sealing import seeded
 from client.errors import ApiError, CommitRejected, OutcomeUnknown, UsageError
-from client.fhir_json import canonical, parse
 from client.fhir_writing import Destination, Written, WrittenRecord, put_bundle, written
 from client.finding import Found, find_patient
 from client.genesis_file import load_genesis

@@ -23,8 +23,8 @@ from node.health.condition import Freshness, Reason
 from p2p.wire import ReplicaReport
 from storage.attachments import AttachmentStore
 from storage.protocols import StateSnapshot, Store
-from supply_view.answers.findings import Finding
-from supply_view.snapshot import Snapshot
+from supply.view.answers.findings import Finding
+from supply.view.snapshot import Snapshot
 
 CONFIRM_TRIES_MAX: Final = 5
 """How many times a request asks the validators to confirm that this node has every block, before it

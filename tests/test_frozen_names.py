@@ -36,7 +36,7 @@ PACKAGES = (
     "node",
     "p2p",
     "storage",
-    "supply_view",
+    "supply",
 )
 STRINGS = {
     # Error codes, warnings, action tags, settings and the fields that errors point to.

@@ -23,8 +23,8 @@ import click
 
 from cli.connection import testnet_directory
 from cli.output import json_option, print_document, print_line, wants_json
-from client.epcis.keys import check_digit
 from node.operator.errors import Exit, NodeNotRunning
+from supply.epcis.keys import check_digit
 from testnet.goods.names import PREFIX
 from testnet.network import node_statuses
 from testnet.state import DEFAULT_DIRECTORY, Testnet, load_testnet

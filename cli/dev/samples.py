@@ -29,7 +29,6 @@ from cli.dev.sample_users import (
 from cli.supply.api_ledger import ApiLedger
 from client.api import now_ms
 from client.capture.planning import CaptureOptions, plan
-from client.epcis.document import parse_document
 from client.event_capture import EventToCapture, add_event
 from client.files import write_atomically
 from client.wallets.wallet import card, card_code, new_wallet
@@ -41,6 +40,7 @@ from ledger.schema.goods import PartyRegister, ProductRegister
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.quality import RecallAcknowledge, RecallOpen, SuspectReport
 from ledger.schema.supply_fields import Amount
+from supply.epcis.document import parse_document
 from testnet.creation import ADMINISTRATOR
 from testnet.custodians import name_custodians
 from testnet.goods import events, names

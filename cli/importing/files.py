@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final, TypeAlias, TypeGuard
 
 from chain.errors import InvalidMessage
+from chain.exact_json import Value, parse
 from cli.importing.export_times import LOG, MANIFEST
-from client.fhir_json import Value, parse
 
 RESOURCE_BYTES_MAX: Final = 8 << 20
 """The largest line or Bundle entry that is read, which is also the gateway's limit."""

@@ -7,12 +7,12 @@ from pathlib import Path
 import click
 
 from chain.document import to_document
+from chain.exact_json import Value, canonical
 from cli.arguments import FILE_OR_STDIN, PRINCIPAL_ID, node_directory
 from cli.options import read_input
 from cli.output import json_option, print_content, print_document, print_progress, wants_json
 from cli.session import Session, member_command
 from client import endpoints
-from client.fhir_json import Value, canonical
 from gateway.hl7v2 import conversion
 from gateway.hl7v2.message import MESSAGE_BYTES_MAX, Rejected, parse
 from gateway.hl7v2.resources import apply

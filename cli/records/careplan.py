@@ -12,6 +12,7 @@ import click
 
 from chain.document import to_document
 from chain.errors import InvalidMessage
+from chain.exact_json import DOCUMENT_BYTES_MAX, Value, canonical, parse
 from cli.arguments import EXISTING_FILE, hex_id, require
 from cli.options import (
     decrypt_note,
@@ -28,7 +29,6 @@ from client.bundle import read_entries
 from client.categories import GENERAL
 from client.crypto.content import content_id_of, reference_of
 from client.errors import AccessDenied, ApiError, NoGateway, NotARecipient
-from client.fhir_json import DOCUMENT_BYTES_MAX, Value, canonical, parse
 from client.files import read_bounded
 from client.models.patients import ListedRecord
 from client.reading import RecordReader, category_name

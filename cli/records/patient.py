@@ -6,6 +6,7 @@ from pathlib import Path
 import click
 
 from chain.document import to_document
+from chain.exact_json import DOCUMENT_BYTES_MAX
 from cli.arguments import EXISTING_FILE, PRINCIPAL_ID, hex_id, require
 from cli.keys.identity import print_proposal, propose_keys
 from cli.keys.invitations import fingerprint_option
@@ -14,7 +15,6 @@ from cli.output import format_time, print_document, print_list, table
 from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.crypto.note import NOTE_BYTES_MAX
-from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
 from client.models.repairs import (
     CorrectionDocument,

@@ -7,13 +7,13 @@ from typing import Any
 import click
 
 from chain.document import to_document
+from chain.exact_json import DOCUMENT_BYTES_MAX
 from cli.arguments import EXISTING_FILE, PRINCIPAL_ID, hex_id
 from cli.options import patient_option, read_purpose_option
 from cli.output import column_table, print_content, print_document, print_progress
 from cli.records.bundle_submission import idempotency_key
 from cli.session import Session, member_command
 from client import endpoints
-from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
 from client.inbox_flags import is_inbox_flag, is_raised
 from client.logged_reading import KEY_GRANT_S

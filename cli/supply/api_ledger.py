@@ -13,8 +13,6 @@ from client.builder import TransactionBuilder
 from client.capture.ledger import Owners, Readers, Stored
 from client.committed_events import download_document, read_event
 from client.crypto.category import CategoryKey, CategoryName
-from client.epcis.events import Event
-from client.epcis.facts import parties_named, products_named
 from client.errors import ApiError, NotARecipient, Tampered
 from client.event_capture import readers_category
 from client.models.findings import CheckFinding, EventFindings
@@ -24,6 +22,8 @@ from ledger.schema.goods import EVENT, EVENT_NUMBER, SupplyCapture
 from ledger.schema.supply_fields import Amount
 from node.api.server.limits import QUERY_TEXT_MAX
 from node.operator.errors import TransactionRejected
+from supply.epcis.events import Event
+from supply.epcis.facts import parties_named, products_named
 
 
 class ApiLedger:

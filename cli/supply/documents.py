@@ -8,13 +8,13 @@ from cli.output import one_line
 from cli.session import Session
 from client import endpoints
 from client.committed_events import only_event
-from client.epcis.events import Event, SensorReport
-from client.epcis.facts import parties_named
 from client.epcis_reading import OpenedEvent, compare, document_name, open_document
 from client.errors import ApiError, NotARecipient, Tampered
 from client.reading import RecordReader
 from client.supply.hidden_serials import ProductKeys
 from ledger.schema.goods import EventEntry
+from supply.epcis.events import Event, SensorReport
+from supply.epcis.facts import parties_named
 
 _GONE: Final = frozenset({404, 410})
 _PAGES_MAX: Final = 16

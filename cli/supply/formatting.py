@@ -12,7 +12,6 @@ from cli.output import one_line, print_document
 from cli.session import Session
 from client import endpoints
 from client.builder import TransactionBuilder
-from client.epcis.facts import day_after_ms
 from client.errors import ApiError
 from client.supply.scanned import Scanned, scan
 from client.wallets.wallet import recipient
@@ -21,6 +20,7 @@ from ledger.schema.goods import ProductEntry
 from ledger.schema.supply_fields import Totals
 from ledger.supply.amounts import millionths, rounded, totals_of
 from node.operator.errors import InvalidArgument
+from supply.epcis.facts import day_after_ms
 
 _AMOUNT: Final = re.compile(
     r"(?P<whole>[0-9]{1,12})(\.(?P<part>[0-9]{1,6}))?( (?P<unit>[A-Z0-9]{1,3}))?"

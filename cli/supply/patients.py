@@ -21,7 +21,6 @@ from cli.supply.formatting import format_amount, format_totals, print_goods
 from client import endpoints
 from client.api import PAGE_SIZE
 from client.committed_events import read_event
-from client.epcis.facts import hidden_name
 from client.errors import ApiError, Tampered
 from client.files import read_bounded
 from client.models.paging import RecallPage
@@ -37,6 +36,7 @@ from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
 from ledger.supply.naming import ANY_GOODS, MADE
 from node.operator.errors import InvalidArgument, MalformedFile
+from supply.epcis.facts import hidden_name
 
 PATIENTS_BYTES_MAX: Final = 1 << 26
 _CAUTIONS: Final = {

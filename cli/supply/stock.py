@@ -33,7 +33,7 @@ from client.models.supply import Holder, LotHolders
 from ledger.schema.stock import NOTICE_DAYS_MAX, NOTICE_TEXT_MAX, NoticeKind, NoticePost
 from ledger.supply.amounts import amount_of, millionths
 from node.operator.errors import InvalidArgument
-from supply_view.facts import ONE
+from supply.view.facts import ONE
 
 _FIGURES: Final = (
     *("name", "unit", "usable", "held", "on the way"),

@@ -12,14 +12,14 @@ from client.capture.ledger import Ledger, Readers, Stored
 from client.capture.outsiders import is_return
 from client.capture.planning import EVENT_TOO_LARGE, CaptureTooLarge, PlannedEvent
 from client.crypto.product_key import not_shared
-from client.epcis.events import Event
-from client.epcis.facts import parties_named
 from client.event_capture import NO_CONTENT, readers_of
 from ledger.ids import event_category
 from ledger.rules import weight_of
 from ledger.schema.goods import EventContent, EventEntry, SupplyCapture
 from ledger.schema.supply_fields import NAMES_MAX, NO_PATIENT
 from ledger.supply.events.facts import facts_of
+from supply.epcis.events import Event
+from supply.epcis.facts import parties_named
 
 
 @dataclass(slots=True, repr=False)

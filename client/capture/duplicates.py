@@ -8,18 +8,18 @@ from hmac import compare_digest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
+from chain.exact_json import canonical
 from client.capture.drafts import Draft
 from client.capture.failures import EVENT_EXISTS, CaptureFailed
 from client.capture.ledger import Ledger, Readers, Stored
 from client.capture.outsiders import glns_of
 from client.capture.planning import PlannedEvent, fallback_id
 from client.crypto.category import CategoryKey
-from client.epcis.identity import event_identity, is_same
 from client.event_capture import event_names, readers_of
-from client.fhir_json import canonical
 from ledger.schema.goods import PARTY, EventEntry
 from ledger.schema.supply_fields import NO_PATIENT
 from ledger.supply.events.steps import is_given
+from supply.epcis.identity import event_identity, is_same
 
 
 async def missing_among(ledger: Ledger, drafts: Sequence[Draft]) -> list[Draft]:

@@ -7,11 +7,11 @@ from chain.codec import Codec
 from chain.genesis import Parameters
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey
-from client.epcis.events import Event
 from client.models.findings import CheckFinding, EventFindings
 from client.wallets.wallet import Wallet
 from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.schema.supply_fields import Amount
+from supply.epcis.events import Event
 
 Readers = tuple[str, ...]
 """The members that may read a private event, which is one with the visibility `parties`."""

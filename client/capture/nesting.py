@@ -4,12 +4,12 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping
 
 from client.capture.parts import Around, items_of, outline_of
-from client.epcis.events import Event
-from client.epcis.facts import ledger_name
-from client.epcis.keys import Identifier
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.events.steps import keeps_packed, rule_of
 from ledger.supply.events.wellformed import ITEM_BYTES_MAX
+from supply.epcis.events import Event
+from supply.epcis.facts import ledger_name
+from supply.epcis.keys import Identifier
 
 _Keys = Mapping[str, bytes | None]
 

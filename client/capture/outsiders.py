@@ -11,14 +11,9 @@ from typing import Final, cast
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
+from chain.exact_json import Value, canonical
 from client.capture.parts import derived_id, parts_of
 from client.capture.planning import PlannedEvent, fallback_id
-from client.epcis.document import parse_document
-from client.epcis.events import Event, Typed
-from client.epcis.facts import has_ward_source, is_adverse, products_named, receiver_of
-from client.epcis.faults import Fault, InvalidDocument
-from client.epcis.master_data import ProductData
-from client.fhir_json import Value, canonical
 from client.supply.dispensing import tags_of
 from client.wallets.wallet import Wallet
 from ledger.ids import intake_record
@@ -27,6 +22,11 @@ from ledger.schema.supply_fields import QUANTITIES_MAX, Amount
 from ledger.supply.amounts import millionths
 from ledger.supply.events.steps import RETURNED, SURPLUS, fits_intake, is_export, rule_of
 from ledger.supply.naming import names_in
+from supply.epcis.document import parse_document
+from supply.epcis.events import Event, Typed
+from supply.epcis.facts import has_ward_source, is_adverse, products_named, receiver_of
+from supply.epcis.faults import Fault, InvalidDocument
+from supply.epcis.master_data import ProductData
 
 Exports = Callable[[str], AsyncIterator[tuple[Event | None, Amount | None]]]
 """A function that takes the name of an item or lot, and yields the events in which the organization

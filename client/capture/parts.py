@@ -10,15 +10,15 @@ from itertools import count
 from typing import Final, NamedTuple, cast
 from uuid import NAMESPACE_URL, uuid5
 
-from client.epcis.events import Action, Event, EventType
-from client.epcis.facts import capture_of
-from client.epcis.identifiers import parse_identifier
-from client.epcis.keys import Identifier, Kind
+from chain.exact_json import Value, canonical
 from client.event_capture import NO_CONTENT, standalone
-from client.fhir_json import Value, canonical
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.supply_fields import GROUPS_MAX, NAMES_MAX, QUANTITIES_MAX, READINGS_MAX
 from ledger.supply.events.steps import is_count
+from supply.epcis.events import Action, Event, EventType
+from supply.epcis.facts import capture_of
+from supply.epcis.identifiers import parse_identifier
+from supply.epcis.keys import Identifier, Kind
 
 PART_SIZE: Final = 1_000
 """The size of a part, in which a pack counts as 1. It fits the lowest `transaction_weight_max`."""

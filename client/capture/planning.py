@@ -13,22 +13,22 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from chain import errors
+from chain.exact_json import canonical
 from chain.genesis import MEMBERS_MAX
 from chain.types import Hash, MemberId, Milliseconds, RecordId, Unsigned
 from client.capture.parts import Division, derived_id, is_divided, parts_of
-from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
-from client.epcis.events import Action, Event, EventType
-from client.epcis.facts import capture_of
-from client.epcis.faults import Fault, InvalidDocument
-from client.epcis.identity import event_identity, is_same
-from client.epcis.keys import Kind
 from client.event_capture import NO_CONTENT, Visibility, standalone
-from client.fhir_json import canonical
 from client.redacted import Redacted
 from client.supply.dispensing import tags_of
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
+from supply.epcis.document import DOCUMENT_BYTES_MAX, parse_document
+from supply.epcis.events import Action, Event, EventType
+from supply.epcis.facts import capture_of
+from supply.epcis.faults import Fault, InvalidDocument
+from supply.epcis.identity import event_identity, is_same
+from supply.epcis.keys import Kind
 
 EVENT_LIST: Final = "/epcisBody/eventList"
 PLAN_BYTES_MAX: Final = 32 << 20

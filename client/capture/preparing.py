@@ -21,15 +21,15 @@ from client.capture.planning import (
     plan,
 )
 from client.committed_events import only_event
-from client.epcis.document import Document, parse_document
-from client.epcis.events import Event
-from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument
-from client.epcis.keys import Identifier
 from client.event_capture import event_names, readers_of, standalone
 from client.wallets.key_replacement import without_pending_organization_keys
 from client.wallets.wallet import Wallet
 from ledger.schema.identity import ORGANIZATION_KEY
 from ledger.supply.events.steps import rule_of
+from supply.epcis.document import Document, parse_document
+from supply.epcis.events import Event
+from supply.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument
+from supply.epcis.keys import Identifier
 
 
 async def read_document(

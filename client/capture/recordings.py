@@ -12,6 +12,7 @@ from typing import cast
 
 from msgspec.structs import replace
 
+from chain.exact_json import Number, Value, canonical
 from client.capture.committing import commit, commit_all
 from client.capture.drafts import drafts_of
 from client.capture.duplicates import missing_among, namesakes_of
@@ -19,12 +20,11 @@ from client.capture.failures import CaptureFailed
 from client.capture.ledger import Ledger
 from client.capture.parts import parts_of
 from client.capture.planning import REJECTED_PACKING, PlannedEvent, fallback_id
-from client.epcis.digital_link import DOMAIN
-from client.epcis.events import Event
-from client.epcis.identifiers import parse_identifier
-from client.fhir_json import Number, Value, canonical
 from ledger.schema.supply_fields import NO_PATIENT
 from ledger.supply.events.steps import is_given, is_packing, rule_of
+from supply.epcis.digital_link import DOMAIN
+from supply.epcis.events import Event
+from supply.epcis.identifiers import parse_identifier
 
 
 def concerns_recalls(event: PlannedEvent) -> bool:

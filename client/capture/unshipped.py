@@ -16,15 +16,15 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from chain.exact_json import Number, Value, canonical
 from client.capture.duplicates import namesakes_of
 from client.capture.ledger import Ledger
 from client.capture.parts import derived_id, items_of, parts_of
 from client.capture.planning import PlannedEvent
 from client.committed_events import only_event
-from client.epcis.events import Event, Quantity
-from client.epcis.identifiers import Identifier, as_digital_link
-from client.fhir_json import Number, Value, canonical
 from ledger.supply.events.steps import RETURNED, SURPLUS, rule_of
+from supply.epcis.events import Event, Quantity
+from supply.epcis.identifiers import Identifier, as_digital_link
 
 _CONTEXT: Final = "https://ref.gs1.org/standards/epcis/2.0.0/epcis-context.jsonld"
 _ANY_ITEM: Final = "https://id.gs1.org/00/000000000000000000"

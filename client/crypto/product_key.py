@@ -1,7 +1,7 @@
 """Product keys, which hide serial numbers from organizations that need not identify the packs.
 
 The manufacturer creates the key once and seals it to its partners, who all derive the same keyed
-hashes from the printed serial numbers (`client.epcis.facts.hidden_serial`). The sealed keys are
+hashes from the printed serial numbers (`supply.epcis.facts.hidden_serial`). The sealed keys are
 attachments, so only their hashes are on the chain.
 """
 

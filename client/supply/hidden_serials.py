@@ -7,11 +7,11 @@ from chain.errors import InvalidMessage
 from client import endpoints
 from client.api import Client
 from client.crypto.product_key import open_product_key, sealed_to
-from client.epcis.events import Event
-from client.epcis.facts import hidden_name, serials_named
 from client.errors import NotARecipient, Tampered
 from client.supply.scanned import Scanned
 from client.wallets.wallet import Wallet
+from supply.epcis.events import Event
+from supply.epcis.facts import hidden_name, serials_named
 
 
 class ProductKeys:

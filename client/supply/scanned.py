@@ -7,14 +7,14 @@ from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from chain.errors import InvalidMessage
-from client.epcis.barcode import SEPARATOR, is_well_formed, read_barcode, read_fields
-from client.epcis.digital_link import SHORT_NAMES
-from client.epcis.facts import day_after_ms
-from client.epcis.identifiers import Identifier, Kind, parse_identifier
-from client.epcis.keys import from_elements
+from supply.epcis.barcode import SEPARATOR, is_well_formed, read_barcode, read_fields
+from supply.epcis.digital_link import SHORT_NAMES
+from supply.epcis.facts import day_after_ms
+from supply.epcis.identifiers import Identifier, Kind, parse_identifier
+from supply.epcis.keys import from_elements
 
 _HIDDEN: Final = re.compile(r"01/([0-9]{14})/21/(~[A-Za-z0-9_-]{22})\Z")
-"""Matches a pack with a hidden serial number (`client.epcis.facts.hidden_serial`)."""
+"""Matches a pack with a hidden serial number (`supply.epcis.facts.hidden_serial`)."""
 
 _PATH: Final = re.compile(r"[0-9]{2,4}/")
 """Matches the start of an identifier in path form, such as the `01/` of `01/GTIN/21/SERIAL`."""

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from client import fhir_json
+from chain import exact_json
 from docs.generated import table
 from gateway.fhir import (
     bundles,
@@ -27,7 +27,7 @@ SOURCE: Final = "docs/generated/fhir_limits.py"
 LIMITS: Final = {
     "Requests": {
         "Bytes of JSON in a body": limits.DOCUMENT_BYTES_MAX,
-        "Nesting depth of JSON": fhir_json.DEPTH_MAX,
+        "Nesting depth of JSON": exact_json.DEPTH_MAX,
         "Entries in a bundle": bundles.ENTRIES_MAX,
         "Conditions in a bundle": planning.LOOKUPS_MAX,
         "Depth of conditions that name other entries": conditions.DEPTH_MAX,

@@ -6,7 +6,7 @@ from typing import Final
 from docs.generated import table
 from ledger.codes import REJECTIONS
 from ledger.supply.view_codes import VIEW_CODES
-from supply_view.answers.findings import ATTEMPTS, EXPLICABLE
+from supply.view.answers.findings import ATTEMPTS, EXPLICABLE
 
 SOURCE: Final = "ledger/supply/view_codes.py"
 _PREFIX: Final = "supply."

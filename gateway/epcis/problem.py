@@ -10,10 +10,10 @@ from typing import Any, Final, Literal, cast
 from chain.errors import Kind, Rejected
 from client.capture.failures import EVENT_EXISTS, CaptureFailed
 from client.capture.judging import CORRECT_RECORDED
-from client.epcis.faults import InvalidDocument
 from client.errors import NotARecipient
 from node.api.server import problems
 from node.api.server.problems import Problem
+from supply.epcis.faults import InvalidDocument
 
 EpcisException = Literal[
     "CaptureLimitExceededException",

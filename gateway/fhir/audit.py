@@ -7,7 +7,7 @@ who may read that record.
 from collections.abc import Callable
 from typing import Final
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir.identity import (
     CONSENT_BYTES,
     access_id,

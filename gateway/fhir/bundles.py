@@ -10,7 +10,7 @@ from functools import cached_property
 from http import HTTPStatus
 from typing import Final, Literal, get_args
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir.identity import ID, etag, instant, to_etag
 from gateway.fhir.outcome import FhirProblem, Issue, IssueType, problem, problem_for
 from gateway.fhir.references import references

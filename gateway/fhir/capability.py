@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Final, Protocol
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir.names import Resource
 from gateway.fhir.patches import JSON_PATCH, MERGE_PATCH
 from gateway.fhir.supported import SUPPORTED, SYSTEM_INTERACTIONS, Support

@@ -12,8 +12,8 @@ stores the original hash in the plan, in the same extension.
 from dataclasses import dataclass
 from typing import Final, Literal
 
+from chain.exact_json import Number, Value, canonical
 from client.bundle import objects_at
-from client.fhir_json import Number, Value, canonical
 from gateway.fhir.identity import case_id, instant
 from gateway.fhir.names import EXTENSION, Party, Resource, extensions, part, reference_to
 from ledger.schema.care import CarePlanEntry

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from chain.errors import InvalidMessage
+from chain.exact_json import canonical, parse
 from client.bundle import objects_at
-from client.fhir_json import canonical, parse
 from client.labels import is_labeled
 from gateway.fhir.bundles import Resource
 from gateway.fhir.copies import StoredLinks, members_of_labeled, records_at, with_copies

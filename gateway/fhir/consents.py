@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from datetime import UTC, tzinfo
 from typing import Final, cast, get_args
 
+from chain.exact_json import Value
 from chain.types import MEMBER_ID_PATTERN
 from client.builder import Provision
-from client.fhir_json import Value
 from gateway.fhir.identity import (
     FOREVER_MS,
     case_id,

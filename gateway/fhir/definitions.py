@@ -6,8 +6,8 @@ from importlib.resources import files
 
 from msgspec import Raw, Struct, json
 
+from chain.exact_json import Value
 from client.bundle import objects_at
-from client.fhir_json import Value
 from gateway.fhir import r4
 
 

@@ -11,7 +11,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from client.redacted import Redacted
 from gateway.fhir.identity import instant
 from gateway.fhir.r4 import R4

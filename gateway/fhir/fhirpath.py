@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Final, TypeAlias
 
-from client.fhir_json import Number, Value
+from chain.exact_json import Number, Value
 from gateway.fhir.identity import to_milliseconds
 from gateway.fhir.primitives import fault
 from gateway.fhir.r4 import Expression

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import zip_longest
 from typing import Final
 
-from client.fhir_json import Number, Value
+from chain.exact_json import Number, Value
 from gateway.fhir.definitions import Element, resource_definition, type_definition
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import FhirProblem, problem

@@ -8,13 +8,13 @@ from itertools import product
 from typing import Final, TypeAlias
 
 from chain.errors import InvalidMessage
+from chain.exact_json import Number
 from client.bundle import objects_at
-from client.epcis.keys import check_digit
-from client.fhir_json import Number
 from client.supply.scanned import SPELLED_SEPARATOR, scan
 from gateway.fhir.lot_text import bare, is_short
 from gateway.fhir.names import EXTENSION, GOODS_USED, SHARED_DRUG, Resource, part
 from gateway.fhir.supported import DRUG_TYPES, NOT_GIVEN, USING_TYPES
+from supply.epcis.keys import check_digit
 
 Goods: TypeAlias = tuple[str, str, str]
 """A 14-digit GTIN, a lot number and a serial number. Each is `""` if it is not stated. The last two

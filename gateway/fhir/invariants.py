@@ -12,8 +12,8 @@ from typing import Final
 
 from msgspec import json
 
+from chain.exact_json import Value, canonical
 from client.bundle import objects_at
-from client.fhir_json import Value, canonical
 from gateway.fhir import narrative
 from gateway.fhir.fhirpath import compiled, fields_read
 from gateway.fhir.names import Resource

@@ -7,8 +7,8 @@ author in `meta.source`. Everything else is kept exactly as the author wrote it.
 from datetime import datetime
 from typing import Final
 
+from chain.exact_json import Value
 from client.bundle import is_privacy_consent, objects_at
-from client.fhir_json import Value
 from gateway.fhir.identity import instant, version_id
 from gateway.fhir.names import LEDGER_POLICY, MEMBER, NOT_ENFORCED, SOURCE_UPDATED, TRANSACTION
 from gateway.fhir.provenance import RECEIPT_FORMAT

@@ -8,7 +8,7 @@ hospital's Organization and Practitioner resources.
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from client.wire import CATEGORY_SYSTEM
 from gateway.fhir.identity import pseudonym
 

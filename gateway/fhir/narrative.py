@@ -13,7 +13,7 @@ from html.entities import name2codepoint
 from typing import Final
 from xml.parsers import expat
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 
 DEPTH_MAX: Final = 64
 

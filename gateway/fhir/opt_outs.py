@@ -6,8 +6,8 @@ the patient from searches in the transaction that stores the marker, and so only
 
 from typing import Final
 
+from chain.exact_json import Value
 from client.bundle import is_privacy_consent, objects_at
-from client.fhir_json import Value
 from gateway.fhir.names import Resource
 
 _CODING: Final[Resource] = {"system": "urn:medlock:origin", "code": "imported-denial"}

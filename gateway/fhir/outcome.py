@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Final, Literal, cast
 
 from chain.errors import InvalidMessage, Kind, MedlockError, Rejected
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir.names import EXTENSION, MEMBER, RETURNED
 from ledger.access.decision import WHY, Decision, Why
 from ledger.codes import INVALID, REJECTIONS, explanation_of

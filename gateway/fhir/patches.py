@@ -10,7 +10,7 @@ from typing import Any, Final
 import jsonpatch
 import jsonpointer
 
-from client.fhir_json import Value, canonical, parse
+from chain.exact_json import Value, canonical, parse
 from gateway.fhir.fhirpath_patch import FhirPathPatch, malformed, not_applicable, too_costly
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import problem

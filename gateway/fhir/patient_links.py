@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir.identity import pseudonym
 from ledger.identity.links import Person
 

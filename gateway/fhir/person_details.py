@@ -3,8 +3,8 @@
 from collections.abc import Collection
 from typing import Final
 
+from chain.exact_json import Number, Value
 from client.bundle import objects_at
-from client.fhir_json import Number, Value
 from client.redacted import Redacted
 from gateway.fhir.demographics import shown_number
 from gateway.fhir.names import EXTENSION, Resource, part

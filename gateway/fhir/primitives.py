@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from datetime import date
 from typing import Final, NamedTuple
 
-from client.fhir_json import Number, Value
+from chain.exact_json import Number, Value
 
 STRING_LENGTH_MAX: Final = 1 << 20
 DECIMAL_EXPONENT_MAX: Final = 400

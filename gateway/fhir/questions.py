@@ -7,7 +7,7 @@ it in the same way as the asking one, because it cannot trust the sender.
 from dataclasses import dataclass
 from typing import Any, Final
 
-from client.fhir_json import Value, canonical
+from chain.exact_json import Value, canonical
 from gateway.fhir.demographics import Demographics, demographics_of, excess
 from gateway.fhir.grades import Described
 from gateway.fhir.outcome import FhirProblem, problem

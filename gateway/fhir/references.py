@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from enum import Enum
 from typing import Final
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 
 REFERENCE_LENGTH_MAX: Final = 2_048
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
-from client.fhir_json import Value, compact
+from chain.exact_json import Value, compact
 from gateway.fhir.definitions import Definition, Element, resource_definition, type_definition
 from gateway.fhir.memo import ElementMemo
 from gateway.fhir.outcome import Issue

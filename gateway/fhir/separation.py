@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from chain.errors import InvalidMessage
-from client.fhir_json import Value, canonical, parse
+from chain.exact_json import Value, canonical, parse
 from gateway.fhir.identity import record_id
 from gateway.fhir.ownership import mentions, subjects
 from gateway.fhir.references import references

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from client.fhir_json import Value, below, compact
+from chain.exact_json import Value, below, compact
 from gateway.fhir.definitions import Definition, Element, resource_definition, type_definition
 from gateway.fhir.invariants import has_invariants, unused_contained, violations
 from gateway.fhir.memo import ElementMemo

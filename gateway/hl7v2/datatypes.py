@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Any, Final, TypeAlias
 
-from client.fhir_json import NUMBER_TEXT_MAX, Number
+from chain.exact_json import NUMBER_TEXT_MAX, Number
 from gateway.fhir.primitives import fault
 from gateway.hl7v2 import codes
 from gateway.hl7v2.message import Field

@@ -7,8 +7,8 @@ Immunization lists its RXAs in extensions, to tell which of them a later one is 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from chain.exact_json import Value, canonical
 from client.bundle import objects_at
-from client.fhir_json import Value, canonical
 from gateway.fhir.goods import as_used, goods_in, goods_used, is_placeholder
 from gateway.fhir.names import EXTENSION, Resource, part
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
-from client import fhir_json
+from chain import exact_json
 from client.bundle import objects_at
 from gateway.fhir.current import is_current
 from gateway.fhir.names import Resource, coding
@@ -34,7 +34,7 @@ class Stored(NamedTuple):
 
     @classmethod
     def of(cls, opened: Opened) -> Stored:
-        resource = fhir_json.parse(opened.content)
+        resource = exact_json.parse(opened.content)
         assert isinstance(resource, dict), "an indexed record must be a resource"
         # The description may come from another member. An invalid one would fail the update.
         resource = with_drug_description(resource, [])

@@ -4,7 +4,7 @@ import re
 from datetime import timedelta
 from typing import Final
 
-from client.fhir_json import Number
+from chain.exact_json import Number
 from gateway.fhir.goods import is_placeholder
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import Builder, comment, is_restricted, key_of, known_code, required

@@ -12,8 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from chain import charsets
 from chain.errors import InvalidMessage, Kind, MedlockError
-from client import charsets
 from client.supply.scanned import SPELLED_SEPARATOR
 
 MESSAGE_BYTES_MAX: Final = 8 << 20

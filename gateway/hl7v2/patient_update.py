@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
-from client import fhir_json
+from chain import exact_json
 from gateway.fhir.demographics import Demographics, changes, contradictions, is_unnamed
 from gateway.fhir.names import Resource
 from gateway.hl7v2 import identity
@@ -75,7 +75,7 @@ async def former_details(
 
     def parse() -> list[Demographics]:
         opened = [version for version in versions if isinstance(version, Opened)]
-        patients = [fhir_json.parse(version.content) for version in opened]
+        patients = [exact_json.parse(version.content) for version in opened]
         return [details(patient) for patient in patients if isinstance(patient, dict)]
 
     return await context.in_thread(parse)

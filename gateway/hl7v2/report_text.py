@@ -6,8 +6,8 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
+from chain.exact_json import canonical
 from client.bundle import objects_at
-from client.fhir_json import canonical
 from gateway.hl7v2 import codes
 from gateway.hl7v2.datatypes import identity
 from gateway.hl7v2.devices import goods_part

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 from functools import cached_property
 from typing import Final, Literal, NamedTuple
 
+from chain.exact_json import Value, canonical
 from client.bundle import objects_at
-from client.fhir_json import Value, canonical
 from gateway.fhir.goods import goods_used
 from gateway.fhir.invariants import violations
 from gateway.fhir.meta import labeled

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from itertools import groupby
 from typing import Any, Final
 
-from client.fhir_json import Number
+from chain.exact_json import Number
 from gateway.fhir.goods import goods_in
 from gateway.fhir.goods_hints import hints_in
 from gateway.hl7v2 import codes, datatypes

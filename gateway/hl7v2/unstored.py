@@ -6,7 +6,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from client.charsets import codec_of
+from chain.charsets import codec_of
 from client.inbox import Details
 from gateway.fhir.demographics import format_number
 from gateway.hl7v2.admissions import patient_numbers

@@ -2,8 +2,8 @@
 
 from functools import partial
 
+from chain import exact_json
 from chain.errors import InvalidMessage
-from client import fhir_json
 from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.hl7v2.resources import is_withdrawn
 from gateway.hl7v2.unlogged import read_unlogged
@@ -66,7 +66,7 @@ def _withdrawn(versions: list[Opened]) -> set[bytes]:
     found = set()
     for version in versions:
         try:
-            resource = fhir_json.parse(version.content)
+            resource = exact_json.parse(version.content)
         except InvalidMessage:  # A record can have any format.
             continue
         if isinstance(resource, dict) and is_withdrawn(resource):

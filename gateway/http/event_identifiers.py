@@ -6,7 +6,6 @@ from typing import Final
 from aiohttp import web
 
 from chain.codec import Record
-from client.epcis.document import parse_document
 from gateway.http.app_keys import CHAIN, SUPPLY
 from ledger.supply import lookups
 from node.api.auth.access import Scope, scoped
@@ -14,6 +13,7 @@ from node.api.server.calls import Call
 from node.api.server.parameters import number
 from node.api.server.problems import not_found
 from node.api.server.routing import Router, responds_with
+from supply.epcis.document import parse_document
 
 IDENTIFIER_ROUTES: Final = Router()
 

@@ -10,10 +10,10 @@ from typing import Annotated, Final
 from aiohttp import web
 from msgspec import Meta
 
+from chain import exact_json
 from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId
-from client import fhir_json
 from client.redacted import Redacted
 from gateway.core.errors import ReadError
 from gateway.fhir.demographics import Demographics, contradictions
@@ -93,7 +93,7 @@ async def look_up(call: Call) -> web.Response:
         raise read_problem(error, "body") from None
     people = {patient: FoundPerson(patient) for patient in patients}
     for patient, record in zip(shown, opened, strict=True):
-        resource = fhir_json.parse(record.content)
+        resource = exact_json.parse(record.content)
         assert isinstance(resource, dict), "an indexed Patient is not a JSON object"
         found = details_of(resource, store.known_patients.systems, store.chain.next_block_ms())
         people[patient] = FoundPerson(patient, found.name, found.birth_date, found.number)

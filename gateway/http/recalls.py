@@ -52,8 +52,8 @@ from node.api.server.routing import Media, Router, responds_with
 from node.backend import Busy
 from storage.errors import AttachmentErased
 from storage.protocols import StateSnapshot
-from supply_view.answers.progress import Progress
-from supply_view.snapshot import Snapshot
+from supply.view.answers.progress import Progress
+from supply.view.snapshot import Snapshot
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 CANDIDATES_MAX: Final = 100_000

@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 import msgspec
 
 from chain.block import Header
+from chain.charsets import UTF_8, decode
 from chain.errors import InvalidMessage
 from chain.types import DAY_MS
-from client.charsets import UTF_8, decode
 from client.inbox import RESTORED, Details, Format, InboxEntry
 from client.redacted import Redacted
 from client.supply.recall_records import MESSAGE_ID_BYTES, RejectedMessage

@@ -20,9 +20,9 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
+from chain.exact_json import Value, parse
 from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
-from client.fhir_json import Value, parse
 from client.inbox_flags import is_inbox_flag
 from gateway.core.chain import Chain
 from gateway.core.contents import WHOLE_BYTES_MAX, Contents, Sealed, ciphertexts, name_of

@@ -19,7 +19,7 @@ from itertools import accumulate, pairwise
 from typing import Final, NamedTuple, TypeAlias
 
 from chain.errors import Kind, MedlockError, Rejected
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.contents import WHOLE_BYTES_MAX
 from gateway.core.errors import Denied, TooLarge, Unavailable

@@ -6,8 +6,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Final, Self
 
+from chain.exact_json import canonical
 from client.crypto.sealing import Random, seeded
-from client.fhir_json import canonical
 from gateway.core.errors import ReadError
 from gateway.fhir.bundles import Entry
 from gateway.fhir.outcome import Issue

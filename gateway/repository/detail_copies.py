@@ -6,8 +6,8 @@ can be asked for its patients makes new copies. `recategorizing` restricts one w
 
 from typing import Final, NamedTuple
 
+from chain.exact_json import Value, canonical
 from client.bundle import objects_at
-from client.fhir_json import Value, canonical
 from gateway.fhir.names import Resource, coding
 from gateway.records.emergency_details import can_have_copy, copy_id
 from gateway.records.writing import Destination, Draft

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from client.fhir_json import Number, Value
+from chain.exact_json import Number, Value
 from gateway.core.errors import Denied, Erased, TooLarge, Unknown
 from gateway.fhir.identity import to_owner
 from gateway.fhir.names import Resource

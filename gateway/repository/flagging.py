@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from chain.errors import MedlockError, Rejected
-from client.fhir_json import canonical
+from chain.exact_json import canonical
 from client.inbox_flags import FLAG_SUFFIXES, is_raised
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import CAUSES_URI

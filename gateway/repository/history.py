@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from client.fhir_json import Number, Value, canonical, verbatim
+from chain.exact_json import Number, Value, canonical, verbatim
 from gateway.core.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.identity import etag, instant, record_id
 from gateway.fhir.names import Resource

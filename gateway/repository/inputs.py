@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from urllib.parse import quote, urlencode
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir.identity import to_milliseconds
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.search.index import Position

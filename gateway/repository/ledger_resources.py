@@ -17,7 +17,7 @@ from typing import Final
 
 from msgspec.structs import replace as replace_fields
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.core.errors import Denied, Erased, ReadError
 from gateway.fhir.audit import audit_event
 from gateway.fhir.consents import consent_resource, request_resource, to_draft

@@ -8,7 +8,7 @@ commits only if the version that was read is still the current one.
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from client.fhir_json import canonical
+from chain.exact_json import canonical
 from gateway.fhir.bundles import Entry, Request
 from gateway.fhir.fhirpath_patch import too_costly
 from gateway.fhir.outcome import FhirProblem, problem

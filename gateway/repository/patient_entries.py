@@ -9,9 +9,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from chain.exact_json import parse
 from chain.transaction import APPROVALS_MAX
 from client.crypto.sealing import Random
-from client.fhir_json import parse
 from client.wire import CORRECTION_HEADER
 from gateway.fhir.bundles import Entry, Resource
 from gateway.fhir.categories import tagged_category

@@ -6,8 +6,8 @@ are resealed too, because other hospitals may already hold the keys that open th
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
+from chain.exact_json import canonical, parse
 from client.bundle import objects_at
-from client.fhir_json import canonical, parse
 from gateway.core.errors import Erased
 from gateway.fhir.bundles import Entry
 from gateway.fhir.categories import parts_of

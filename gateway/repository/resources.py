@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from chain.errors import InvalidMessage
+from chain.exact_json import Value, canonical, parse
 from client.bundle import objects_at
 from client.crypto.content import content_id_of, reference_of
 from client.displays import hide_displays
-from client.fhir_json import Value, canonical, parse
 from gateway.core.contents import WHOLE_BYTES_MAX
 from gateway.core.errors import Unreadable
 from gateway.fhir.careplans import (

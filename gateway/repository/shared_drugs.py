@@ -8,8 +8,8 @@ client changes only the reference. It has no batch, because recalls follow the r
 from collections.abc import Mapping
 from typing import Final
 
+from chain.exact_json import Number, Value, canonical
 from client.bundle import objects_at
-from client.fhir_json import Number, Value, canonical
 from gateway.core.errors import Unreadable
 from gateway.fhir.identity import to_record
 from gateway.fhir.names import Resource, part

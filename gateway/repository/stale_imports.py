@@ -8,8 +8,8 @@ is not enough for that, because it does not say when the source last changed the
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
+from chain.exact_json import canonical, parse
 from client.bundle import objects_at
-from client.fhir_json import canonical, parse
 from gateway.fhir.bundles import Entry
 from gateway.fhir.meta import last_updated_ms, source_time_ms, without_source_time
 from gateway.fhir.names import SENDER_TAG

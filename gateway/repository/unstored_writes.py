@@ -8,10 +8,10 @@ from hashlib import sha256
 from typing import Final, NamedTuple
 from urllib.parse import unquote
 
+from chain.charsets import UTF_8, decode
 from chain.errors import InvalidMessage
+from chain.exact_json import Value, compact, parse
 from client.bundle import objects_at
-from client.charsets import UTF_8, decode
-from client.fhir_json import Value, compact, parse
 from client.labels import is_labeled
 from gateway.fhir.bundles import ENTRIES_MAX
 from gateway.fhir.demographics import format_number

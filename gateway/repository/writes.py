@@ -8,7 +8,7 @@ from typing import Final, Protocol
 from msgspec import msgpack
 
 from chain.errors import InvalidMessage, Rejected
-from client.fhir_json import canonical
+from chain.exact_json import canonical
 from gateway.core.fence import FENCED
 from gateway.fhir.bundles import Entry
 from gateway.fhir.planning import lookups

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
 
-from client.charsets import codec_of
+from chain.charsets import codec_of
 from node.operator.errors import InvalidSetting, UnknownSetting
 
 NEVER_IGNORED: Final = frozenset(

@@ -8,8 +8,8 @@ from ledger.actions import decode_action, kind_of
 from ledger.state import decoded
 from node.backend import FreshBlock
 from storage.protocols import Store
-from supply_view.conversion import ACTIONS, committed_facts
-from supply_view.facts import BlockFacts, Fact
+from supply.view.conversion import ACTIONS, committed_facts
+from supply.view.facts import BlockFacts, Fact
 
 BATCH_BLOCKS: Final = 256
 BATCH_BYTES: Final = 1 << 20

@@ -11,7 +11,7 @@ from node.blocks.waiting import Waiting
 from node.supply.block_facts import fresh_batch, has_goods, stored_batch, without_facts
 from node.supply.host import ViewError, ViewHost
 from storage.protocols import Store
-from supply_view.facts import BlockFacts
+from supply.view.facts import BlockFacts
 
 SAVE_BLOCKS: Final = 1_000
 """After this many blocks without facts, the view's position is saved anyway."""

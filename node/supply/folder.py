@@ -15,9 +15,9 @@ from secrets import token_hex
 import apsw
 
 from node.supply.host import ViewError
-from supply_view.keeper import failure_of
-from supply_view.snapshot import Reader, Snapshot
-from supply_view.view import UnusableViewError
+from supply.view.keeper import failure_of
+from supply.view.snapshot import Reader, Snapshot
+from supply.view.view import UnusableViewError
 
 
 class Folder:

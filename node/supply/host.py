@@ -5,9 +5,9 @@ from contextlib import AbstractContextManager
 from typing import Final, Literal, Protocol
 
 from node.health.warnings import NodeWarning
-from supply_view.answers.findings import Finding
-from supply_view.facts import BlockFacts, Fact
-from supply_view.snapshot import Progress, Snapshot
+from supply.view.answers.findings import Finding
+from supply.view.facts import BlockFacts, Fact
+from supply.view.snapshot import Progress, Snapshot
 
 FaultKind = Literal["unusable", "disk", "stopped", "defect"]
 _TEXTS: Final[dict[FaultKind, tuple[str, str]]] = {

@@ -1,4 +1,4 @@
-"""The node's end of a `supply_view.keeper`."""
+"""The node's end of a `supply.view.keeper`."""
 
 import asyncio
 import os
@@ -12,8 +12,8 @@ from typing import Final
 from msgspec import json
 
 from node.supply.host import ViewError
-from supply_view import keeper
-from supply_view.keeper import LENGTH, Failure, Reply, Request
+from supply.view import keeper
+from supply.view.keeper import LENGTH, Failure, Reply, Request
 
 _REPLY: Final[json.Decoder[Reply | Failure]] = json.Decoder(Reply | Failure)
 _IMPORT_ROOT: Final = Path(keeper.__file__).parents[keeper.__name__.count(".")]

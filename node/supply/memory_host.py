@@ -5,10 +5,10 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager
 from functools import cached_property
 
-from supply_view.answers.findings import Finding
-from supply_view.facts import BlockFacts, Fact
-from supply_view.snapshot import Progress, Snapshot
-from supply_view.view import View
+from supply.view.answers.findings import Finding
+from supply.view.facts import BlockFacts, Fact
+from supply.view.snapshot import Progress, Snapshot
+from supply.view.view import View
 
 
 class MemoryHost:

@@ -11,12 +11,12 @@ from node.supply.folder import Folder
 from node.supply.host import ViewError
 from node.supply.keeper_process import KeeperProcess, checked
 from node.workers import ThreadWorkers
-from supply_view import keeper
-from supply_view.answers.findings import Finding
-from supply_view.facts import BlockFacts, Fact
-from supply_view.keeper import Keeper, Reply, Request
-from supply_view.snapshot import Progress, Snapshot
-from supply_view.view import WORK_PER_SECOND
+from supply.view import keeper
+from supply.view.answers.findings import Finding
+from supply.view.facts import BlockFacts, Fact
+from supply.view.keeper import Keeper, Reply, Request
+from supply.view.snapshot import Progress, Snapshot
+from supply.view.view import WORK_PER_SECOND
 
 WATCH_S: Final = 1.0
 ADD_S_MAX: Final = 300.0

@@ -17,11 +17,11 @@ from node.health.metrics import Metrics
 from node.supply.host import ViewError
 from node.supply.upkeep import Upkeep
 from storage.protocols import StateSnapshot, Store
-from supply_view.answers.checks import needs_check, refusal_of
-from supply_view.answers.findings import Finding
-from supply_view.conversion import proposed_facts
-from supply_view.snapshot import Snapshot
-from supply_view.view import UnusableViewError
+from supply.view.answers.checks import needs_check, refusal_of
+from supply.view.answers.findings import Finding
+from supply.view.conversion import proposed_facts
+from supply.view.snapshot import Snapshot
+from supply.view.view import UnusableViewError
 
 TRIAL_S_MAX: Final = 30.0
 """How long a trial may take, including its wait for earlier ones."""

@@ -13,9 +13,9 @@ from random import Random
 from types import SimpleNamespace
 from typing import Final, cast
 
+from chain.exact_json import Number, Value
 from chain.genesis import Parameters
 from chain.keys import ED25519, ENCRYPTION_KEY_BYTES, ENCRYPTION_SUITE, EncryptionKey
-from client.fhir_json import Number, Value
 from gateway.core.chain import Chain
 from gateway.database.engines import open_database
 from gateway.index.record_index import IndexItem, RecordIndex

@@ -10,14 +10,14 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir.search.parameters import WITHOUT_GTIN
 from gateway.index.record_index import IndexItem
 from gateway.repository.recalls.goods import RecalledGoods, Serials
 from gateway.repository.recalls.uses import find_uses
 from ledger.ids import organization_owner
-from supply_view.answers.recalls import Scope, reach_of
-from supply_view.view import View
+from supply.view.answers.recalls import Scope, reach_of
+from supply.view.view import View
 from testnet.bench.figure import Figure, Progress, time_figure
 from testnet.bench.hospital import CATEGORY, OURS, Hospital, pseudonym, written_ms
 from testnet.bench.machine import VerificationMeter, resident_mb

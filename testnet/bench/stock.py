@@ -22,12 +22,12 @@ from node.api.routes.stock_list import product_stocks, stock_rows
 from storage import keyspace
 from storage.leveldb import LevelKeyValues
 from storage.store import KnownKeys, PairsState
-from supply_view.answers.stock import Shelves
-from supply_view.answers.usage import USAGE_DAYS
-from supply_view.captures import lot_statements
-from supply_view.facts import ONE, BlockFacts, Event, Fact, Quantity, StepName
-from supply_view.snapshot import Snapshot
-from supply_view.view import View
+from supply.view.answers.stock import Shelves
+from supply.view.answers.usage import USAGE_DAYS
+from supply.view.captures import lot_statements
+from supply.view.facts import ONE, BlockFacts, Event, Fact, Quantity, StepName
+from supply.view.snapshot import Snapshot
+from supply.view.view import View
 from testnet.goods import names
 
 STOCK_LOTS: Final = 10_000

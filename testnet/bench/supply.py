@@ -12,14 +12,14 @@ import msgspec
 from client import endpoints
 from client.api import Client
 from client.builder import BuiltTransaction, TransactionBuilder
-from client.epcis.document import parse_document
-from client.epcis.facts import capture_of
 from client.event_capture import EventToCapture, add_event, standalone
 from client.wallets.wallet import Wallet
 from ledger.schema.goods import EventContent, ProductRegister, SupplyCapture
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import EventKey
 from node.operator.errors import RequestRejected
+from supply.epcis.document import parse_document
+from supply.epcis.facts import capture_of
 from testnet.bench.load import VALID_MS, Author, administrator_of, node_for, open_author
 from testnet.bench.measures import WAIT_S, Throughput, load
 from testnet.goods import events, names

@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from client.api import Client, now_ms
-from client.epcis.document import parse_document
 from client.transport import Request, Transport
 from ledger.schema.goods import PartyRegister
 from node.operator.errors import RequestRejected
+from supply.epcis.document import parse_document
 from testnet.bench.load import VALID_MS
 from testnet.bench.machine import VerificationMeter, peak_with_children_mb
 from testnet.bench.measures import WAIT_S, node_pids, until_view_is_current

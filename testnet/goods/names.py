@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from client.epcis.keys import check_digit
+from supply.epcis.keys import check_digit
 
 PREFIX: Final = "9521141"
 """The manufacturer's company prefix, which all example products have."""

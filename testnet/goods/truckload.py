@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 from xml.sax.saxutils import escape
 
-from client.epcis.keys import check_digit
+from supply.epcis.keys import check_digit
 from testnet.goods import events, names
 from testnet.goods.events import Event
 

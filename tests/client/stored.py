@@ -2,10 +2,10 @@
 
 from typing import NamedTuple
 
+from chain.exact_json import canonical
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.bundle import read_entries
 from client.crypto.sealing import Random
-from client.fhir_json import canonical
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.writing import organization_recipient
 from tests.client.harness import VALID_UNTIL_MS, Consortium

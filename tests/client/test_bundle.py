@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from chain.errors import InvalidMessage
+from chain.exact_json import canonical
 from client.bundle import read_entries
-from client.fhir_json import canonical
 
 PATIENT = {
     "resourceType": "Patient",

@@ -14,9 +14,6 @@ from client.api import Client, connect
 from client.builder import TransactionBuilder
 from client.crypto.category import SEALS, CategoryKey, CategoryName, new_category_key
 from client.crypto.sealing import Random
-from client.epcis.document import parse_document
-from client.epcis.events import Event
-from client.epcis.facts import capture_of
 from client.epcis_reading import REST, compare, document_name, open_document
 from client.errors import NotARecipient, Tampered
 from client.event_capture import (
@@ -36,6 +33,9 @@ from client.writing import CategoryTarget, event_target
 from ledger.ids import event_category, organization_owner
 from ledger.schema.goods import EVENT, EventContent, EventEntry, SupplyCapture
 from ledger.schema.supply_fields import ItemGroup
+from supply.epcis.document import parse_document
+from supply.epcis.events import Event
+from supply.epcis.facts import capture_of
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
 from tests.support.waiting import TIMEOUT_S
 

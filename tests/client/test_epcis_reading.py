@@ -5,14 +5,14 @@ from typing import Any
 import pytest
 
 from client.crypto.category import CategoryKey, CategoryName
-from client.epcis.document import parse_document
-from client.epcis.facts import capture_of
 from client.epcis_reading import REST, OpenedEvent, compare
 from client.event_capture import event_key, standalone
 from ledger.ids import event_category, organization_owner
 from ledger.schema.goods import EventContent, EventEntry
 from ledger.supply.events.facts import facts_of
-from tests.client.epcis.event_harness import AGGREGATION, OBJECT, OTHER_PACK, PACK, modified, read
+from supply.epcis.document import parse_document
+from supply.epcis.facts import capture_of
+from tests.supply.epcis.event_harness import AGGREGATION, OBJECT, OTHER_PACK, PACK, modified, read
 
 GTIN = "09521141012345"
 SECRET = b"k" * 32

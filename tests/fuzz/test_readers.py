@@ -11,15 +11,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from chain import exact_json
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GENESIS, Genesis
 from chain.receipt import RECEIPT
 from chain.validators import ValidatorSet
-from client import fhir_json
-from client.epcis.barcode import read_barcode
-from client.epcis.document import parse_document
-from client.epcis.identifiers import parse_identifier
 from client.errors import WalletError
 from client.genesis_file import load_genesis
 from client.verifier import NotVerified, verify_receipt
@@ -34,9 +31,12 @@ from node.operator.errors import OperatorError
 from node.operator.tomlfile import node_toml
 from p2p import frames, wire
 from p2p.handshake import HANDSHAKE, Refused, check_hello
+from supply.epcis.barcode import read_barcode
+from supply.epcis.document import parse_document
+from supply.epcis.identifiers import parse_identifier
 from tests.chain.harness import Harness
-from tests.client.epcis.event_harness import EVENTS, document, encode_json
 from tests.fuzz.strategies import GARBAGE, damaged, garbage, values
+from tests.supply.epcis.event_harness import EVENTS, document, encode_json
 from tests.support import campaign
 
 BUDGET = campaign.budget(40)
@@ -161,13 +161,13 @@ def test_configurations(
 @BUDGET
 @given(JSON_TEXT | damaged(JSON_TEXT) | st.binary(max_size=80))
 def test_fhir_json(raw: bytes) -> None:
-    value, error = attempt(lambda: fhir_json.parse(raw), InvalidMessage)
+    value, error = attempt(lambda: exact_json.parse(raw), InvalidMessage)
     if error is not None:
         assert error.code.startswith("json.")
         return
-    encode_json = fhir_json.canonical(value)
-    assert fhir_json.parse(encode_json) == value
-    assert fhir_json.canonical(fhir_json.parse(encode_json)) == encode_json
+    encode_json = exact_json.canonical(value)
+    assert exact_json.parse(encode_json) == value
+    assert exact_json.canonical(exact_json.parse(encode_json)) == encode_json
 
 
 @BUDGET
@@ -179,7 +179,7 @@ def test_epcis_documents(raw: bytes) -> None:
         return
     for event in found.events:
         alone = {**event.raw, "@context": list(event.context)}
-        assert parse_document(fhir_json.canonical(alone)).events[0].raw == alone
+        assert parse_document(exact_json.canonical(alone)).events[0].raw == alone
 
 
 @BUDGET

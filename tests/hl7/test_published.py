@@ -11,7 +11,7 @@ import fhirpathpy
 import pytest
 from fhirpathpy.models import models
 
-from client.fhir_json import Value, parse
+from chain.exact_json import Value, parse
 from gateway.fhir.definitions import type_definition
 from gateway.fhir.invariants import violations
 from gateway.fhir.supported import GOODS_TYPES, SUPPORTED

@@ -7,8 +7,8 @@ from node.supply.memory_host import MemoryHost
 from simulator.faults.swarm import FaultProfile
 from simulator.run import require_convergence, run_seed
 from simulator.simulation import Simulation
-from supply_view.answers.findings import findings_since
-from supply_view.facts import BlockFacts
+from supply.view.answers.findings import findings_since
+from supply.view.facts import BlockFacts
 
 CRASHES = FaultProfile(crashes=20, partitions=10, supply_events=1.0, disk_failures={"b": "wipe"})
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
-from client.epcis.keys import check_digit
+from supply.epcis.keys import check_digit
 from testnet.goods import events, names
 
 AT_MS = 1_700_000_000_000

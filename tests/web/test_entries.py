@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
-from client.fhir_json import parse
+from chain.exact_json import parse
 from gateway.repository.summary.text import dosage_lines
 from tests.network.gateways import A, Gateways
 from tests.web.checks import check

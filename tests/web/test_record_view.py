@@ -9,9 +9,9 @@ from typing import Any
 
 from playwright.sync_api import Page, Route, expect
 
+from chain.exact_json import canonical
 from client.crypto.content import content_id_of, seal_content
 from client.crypto.label import label_of
-from client.fhir_json import canonical
 from ledger.schema.person import PatientMerge
 from tests.gateway.hl7v2.messages import OBR, Store, frame
 from tests.network.gateways import A, Gateways

@@ -20,7 +20,7 @@ from node.api.routes.verdict import STEPS
 from node.blocks.stall import SENTENCES
 from node.health.condition import CODES, Facts, Refused, StuckConsumer, reasons
 from node.health.warnings import WARNING_CODES
-from supply_view.answers.findings import ATTEMPTS
+from supply.view.answers.findings import ATTEMPTS
 from web.libraries import STATIC, VENDOR, import_map, npm
 
 SOURCE = "\n".join(

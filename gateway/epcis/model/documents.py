@@ -10,8 +10,8 @@ from datetime import UTC, datetime
 from typing import Final, Literal, get_args
 
 from chain.errors import InvalidMessage
-from client.epcis.identifiers import as_digital_link, as_urn, parse_identifier
-from client.fhir_json import Value
+from chain.exact_json import Value
+from supply.epcis.identifiers import as_digital_link, as_urn, parse_identifier
 
 CONTEXT: Final = "https://ref.gs1.org/standards/epcis/epcis-context.jsonld"
 SCHEMA_VERSION: Final = "2.0"

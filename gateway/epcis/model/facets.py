@@ -13,11 +13,11 @@ from datetime import datetime
 from decimal import Decimal, InvalidOperation
 from typing import Final, Literal
 
-from client.epcis import vocabulary
-from client.epcis.vocabulary import Vocabulary
-from client.fhir_json import Number, Value
+from chain.exact_json import Number, Value
 from gateway.epcis.model import names
 from gateway.epcis.model.names import Prefixes
+from supply.epcis import vocabulary
+from supply.epcis.vocabulary import Vocabulary
 
 Event = Mapping[str, Value]
 Scope = Literal[

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from chain.errors import InvalidMessage
-from client.epcis.barcode import read_barcode
-from client.epcis.identifiers import URI_CHARS_MAX, Identifier, parse_identifier
-from client.epcis.vocabulary import Vocabulary
+from supply.epcis.barcode import read_barcode
+from supply.epcis.identifiers import URI_CHARS_MAX, Identifier, parse_identifier
+from supply.epcis.vocabulary import Vocabulary
 
 Prefixes = Mapping[str, str]
 """Maps the prefixes of a JSON-LD context to their IRIs."""

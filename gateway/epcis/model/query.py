@@ -11,10 +11,7 @@ from decimal import Decimal
 from typing import Final, Literal, NamedTuple, cast, get_args
 
 from chain.errors import InvalidMessage
-from client.epcis.events import EventType
-from client.epcis.identifiers import Identifier, Kind, is_uri, parse_identifier
-from client.epcis.vocabulary import Vocabulary
-from client.fhir_json import Number, Value
+from chain.exact_json import Number, Value
 from gateway.epcis.model import names
 from gateway.epcis.model.criteria import (
     Compared,
@@ -40,6 +37,9 @@ from gateway.epcis.model.facets import (
 )
 from gateway.epcis.model.names import Prefixes
 from gateway.epcis.problem import EpcisProblem, parameter_problem
+from supply.epcis.events import EventType
+from supply.epcis.identifiers import Identifier, Kind, is_uri, parse_identifier
+from supply.epcis.vocabulary import Vocabulary
 
 PARAMETERS_MAX: Final = 64
 VALUES_MAX: Final = 1_024

@@ -9,18 +9,18 @@ from typing import Final
 from xml.etree import ElementTree as ET
 
 from chain.errors import InvalidMessage
-from client.epcis.events import Event, Quantity, Typed
-from client.epcis.identifiers import Identifier, as_digital_link, as_urn
-from client.epcis.vocabulary import (
+from gateway.epcis.model.documents import MEDLOCK_NAMESPACE, MEDLOCK_PREFIX, instant
+from ledger.schema.goods import ProductEntry
+from supply.epcis.events import Event, Quantity, Typed
+from supply.epcis.identifiers import Identifier, as_digital_link, as_urn
+from supply.epcis.vocabulary import (
     BIZ_STEPS,
     BIZ_TRANSACTION_TYPES,
     DISPOSITIONS,
     SOURCE_DESTINATION_TYPES,
     Vocabulary,
 )
-from client.epcis.xml import MASTER_DATA
-from gateway.epcis.model.documents import MEDLOCK_NAMESPACE, MEDLOCK_PREFIX, instant
-from ledger.schema.goods import ProductEntry
+from supply.epcis.xml import MASTER_DATA
 
 _ROOT: Final = {
     "xmlns:epcis": "urn:epcglobal:epcis:xsd:1",

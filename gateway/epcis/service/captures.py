@@ -28,8 +28,6 @@ from client.capture.judging import VIEW_WAIT_S, Wait, judge
 from client.capture.planning import EVENT_LIST, CaptureOptions, CaptureTooLarge, PlannedEvent
 from client.capture.preparing import read_document
 from client.capture.recordings import concerns_recalls
-from client.epcis.document import EVENTS_MAX
-from client.epcis.faults import Fault, InvalidDocument
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.retry import backoff, run_with_retries
 from gateway.core.retry_secrets import RetrySecrets
@@ -42,6 +40,8 @@ from ledger import queries
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
 from node.backend import Busy
+from supply.epcis.document import EVENTS_MAX
+from supply.epcis.faults import Fault, InvalidDocument
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20

@@ -6,11 +6,10 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from chain.errors import InvalidMessage
+from chain.exact_json import Value, parse
 from client.crypto.category import CategoryKey, CategoryName
-from client.epcis.document import DOCUMENT_BYTES_MAX
 from client.epcis_reading import document_name
 from client.errors import Tampered
-from client.fhir_json import Value, parse
 from gateway.core.chain import Chain
 from gateway.core.contents import Contents
 from gateway.core.errors import ReadError, Unavailable
@@ -20,6 +19,7 @@ from ledger.queries import principal
 from ledger.schema.goods import EVENT, EventEntry
 from ledger.supply.lookups import event_number, recording_number
 from node.backend import Busy
+from supply.epcis.document import DOCUMENT_BYTES_MAX
 
 FindKey = Callable[[CategoryName], Awaitable[CategoryKey | None]]
 _LOG: Final = logging.getLogger("medlock.gateway")

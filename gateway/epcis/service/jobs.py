@@ -7,20 +7,20 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from chain.codec import Codec
+from chain.exact_json import Number, Value
 from chain.types import Milliseconds, PrincipalId, RecordId, Unsigned
 from client.capture.capture import Submission
 from client.capture.committing import Captured
 from client.capture.failures import KEEP_CAPTURED, CaptureFailed
 from client.capture.judging import Judgment, Wait
 from client.capture.planning import PlannedEvent
-from client.epcis.document import EVENTS_MAX
 from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS
-from client.fhir_json import Number, Value
 from client.redacted import Redacted
 from gateway.core.changes import Changes
 from gateway.database import Database, Primary
 from gateway.epcis.model.documents import instant
 from gateway.epcis.problem import EXCEPTION, to_problem
+from supply.epcis.document import EVENTS_MAX
 
 JOB_ID_BYTES: Final = 16
 JOB_BYTES_MAX: Final = 64 << 20

@@ -11,8 +11,6 @@ from client.builder import TransactionBuilder
 from client.capture.ledger import Owners, Readers, Stored
 from client.committed_events import only_event
 from client.crypto.category import CategoryKey, CategoryName
-from client.epcis.events import Event
-from client.epcis.facts import parties_named, products_named
 from client.errors import Tampered
 from client.event_capture import readers_category
 from client.models.findings import CheckFinding, EventFindings
@@ -31,8 +29,10 @@ from ledger.state import StateReader, decoded
 from ledger.supply.lookups import organization_at
 from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
-from supply_view.answers.goods import container_of, exports_of
-from supply_view.snapshot import Snapshot
+from supply.epcis.events import Event
+from supply.epcis.facts import parties_named, products_named
+from supply.view.answers.goods import container_of, exports_of
+from supply.view.snapshot import Snapshot
 
 
 class LocalLedger:

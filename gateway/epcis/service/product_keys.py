@@ -11,14 +11,14 @@ from typing import Final
 
 from chain.errors import InvalidMessage
 from client.crypto.product_key import open_product_key
-from client.epcis.events import Event
-from client.epcis.facts import serials_named
 from client.errors import NotARecipient, Tampered
 from gateway.core.chain import Chain
 from ledger.schema.goods import PRODUCT, PRODUCT_SHARE
 from ledger.state import decoded
 from node.backend import Busy
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
+from supply.epcis.events import Event
+from supply.epcis.facts import serials_named
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 KEYS_MAX: Final = 65_536

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Final
 
-from client.fhir_json import Value, canonical
+from chain.exact_json import Value, canonical
 from gateway.core.chain import Chain
 from gateway.core.locks import TimedSemaphore
 from gateway.core.shared_map import SharedMap

@@ -16,10 +16,6 @@ import msgspec
 
 from chain.errors import InvalidMessage
 from client.capture.parts import part_id
-from client.epcis.document import parse_document
-from client.epcis.events import Event, Quantity
-from client.epcis.facts import hidden_name
-from client.epcis.identifiers import Identifier, Kind, parse_identifier
 from gateway.core.chain import Chain
 from gateway.epcis.model.documents import instant
 from gateway.epcis.model.shipment_file import FileEvent, ShipmentFile
@@ -34,10 +30,14 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import gtin_of, product_name
 from node.api.goods.responses import event_entry
 from node.backend import ViewUnavailable
-from supply_view.answers.manifests import Load, Manifest, Origin, manifest_of
-from supply_view.facts import ONE
-from supply_view.facts import Quantity as LotQuantity
-from supply_view.snapshot import Snapshot
+from supply.epcis.document import parse_document
+from supply.epcis.events import Event, Quantity
+from supply.epcis.facts import hidden_name
+from supply.epcis.identifiers import Identifier, Kind, parse_identifier
+from supply.view.answers.manifests import Load, Manifest, Origin, manifest_of
+from supply.view.facts import ONE
+from supply.view.facts import Quantity as LotQuantity
+from supply.view.snapshot import Snapshot
 
 _Attribute = Literal[
     "name", "streetAddressOne", "streetAddressTwo", "city", "state", "postalCode", "countryCode"

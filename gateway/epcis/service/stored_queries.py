@@ -5,8 +5,8 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from chain.codec import Codec
+from chain.exact_json import Value, parse
 from chain.types import Milliseconds, PrincipalId, Unsigned
-from client.fhir_json import Value, parse
 from client.redacted import Redacted
 from gateway.core.webhooks import TARGET_CHARACTERS_MAX
 from gateway.epcis.model.documents import EpcFormat, instant

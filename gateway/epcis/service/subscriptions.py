@@ -16,8 +16,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from chain.exact_json import Number, Value, canonical
 from chain.types import MILLISECONDS_MAX
-from client.fhir_json import Number, Value, canonical
 from gateway.core.chain import Chain
 from gateway.core.locks import TimedSemaphore
 from gateway.core.retry import run_with_retries

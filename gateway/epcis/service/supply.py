@@ -9,7 +9,6 @@ from typing import Any, Final
 from chain.errors import InvalidMessage
 from chain.types import DAY_MS
 from client.crypto.category import CategoryKey
-from client.epcis.document import parse_document
 from client.epcis_reading import compare
 from client.event_capture import Visibility
 from gateway.core.chain import Chain
@@ -37,6 +36,7 @@ from ledger.schema.goods import EventEntry
 from limits.usage import Usage
 from node.backend import Busy
 from p2p.wire import ReplicaReport
+from supply.epcis.document import parse_document
 
 QUERIES_NAMESPACE: Final = "queries"
 SUBSCRIPTIONS_NAMESPACE: Final = "subscriptions"

@@ -5,7 +5,6 @@ from typing import Final, NamedTuple
 
 from chain.errors import Rejected
 from client.capture.judging import BEHIND, NOT_JUDGED
-from client.epcis.facts import step_of
 from client.models.paging import Page
 from client.models.supply import WaitingEvent
 from gateway.core.chain import Chain
@@ -18,8 +17,9 @@ from ledger.supply.events.numbers import count_events
 from node.api.routes.findings import waits_until_ms
 from node.api.server.paging import to_page
 from storage.protocols import StateSnapshot
-from supply_view.answers.findings import findings_since, outcome_of, parked_events
-from supply_view.snapshot import Snapshot
+from supply.epcis.facts import step_of
+from supply.view.answers.findings import findings_since, outcome_of, parked_events
+from supply.view.snapshot import Snapshot
 
 _JOBS_FROM: Final = 1 << 52
 """Queued jobs come after all event numbers in the list."""

@@ -12,8 +12,8 @@ from functools import cache, lru_cache, partial
 from itertools import islice
 from typing import Final
 
+from chain.exact_json import Number, Value, compact
 from client.bundle import objects_at
-from client.fhir_json import Number, Value, compact
 from gateway.fhir.goods import (
     LIST,
     RESULT_CODE,

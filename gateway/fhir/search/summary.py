@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir.r4 import R4, ResourceType
 from gateway.fhir.search.query import Summary
 

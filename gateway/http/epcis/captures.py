@@ -9,12 +9,9 @@ from urllib.parse import quote
 from aiohttp import web
 
 from chain.errors import InvalidMessage
+from chain.exact_json import Value
 from client.capture.failures import CaptureFailed
 from client.capture.planning import CaptureTooLarge
-from client.epcis.document import DOCUMENT_BYTES_MAX, EVENTS_MAX
-from client.epcis.faults import Fault, InvalidDocument
-from client.epcis.xml import NODES_MAX, is_xml
-from client.fhir_json import Value
 from gateway.epcis.model.documents import single_event
 from gateway.epcis.problem import EpcisProblem, not_found, to_problem
 from gateway.epcis.service.captures import JobStatus
@@ -26,6 +23,9 @@ from gateway.http.epcis.rejections import note_invalid
 from node.api.server.bodies import in_utf8, read_bounded
 from node.api.server.body_memory import HELD
 from node.api.server.problems import Problem
+from supply.epcis.document import DOCUMENT_BYTES_MAX, EVENTS_MAX
+from supply.epcis.faults import Fault, InvalidDocument
+from supply.epcis.xml import NODES_MAX, is_xml
 
 LIMIT_HEADERS: Final = {
     "GS1-EPCIS-Capture-Limit": str(EVENTS_MAX),

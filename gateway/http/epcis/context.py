@@ -13,11 +13,10 @@ from typing import Final, cast, get_args
 
 from aiohttp import web
 
+from chain.exact_json import Value, canonical, parse
 from chain.types import MILLISECONDS_MAX
 from client.capture.planning import CaptureOptions
-from client.epcis.reader import epoch_ms
 from client.event_capture import Visibility
-from client.fhir_json import Value, canonical, parse
 from gateway.core.chain import Chain
 from gateway.epcis.model import names
 from gateway.epcis.model.documents import EPC_FORMATS, MEDLOCK_NAMESPACE, MEDLOCK_PREFIX, EpcFormat
@@ -29,6 +28,7 @@ from gateway.http.app_keys import CHAIN, EVENT_INDEX_STATUS, SUPPLY
 from gateway.http.fhir.negotiation import accepts
 from node.api.server.bodies import in_utf8, read_bounded
 from node.api.server.calls import Call
+from supply.epcis.reader import epoch_ms
 
 BASE: Final = "/epcis"
 JSON: Final = "application/json"

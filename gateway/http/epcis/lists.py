@@ -7,8 +7,6 @@ from typing import Final
 from aiohttp import web
 
 from chain.errors import InvalidMessage
-from client.epcis.events import EventType
-from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS
 from gateway.epcis.model import names
 from gateway.epcis.model.criteria import OneOf
 from gateway.epcis.model.documents import collection, format_identifier
@@ -16,6 +14,8 @@ from gateway.epcis.model.facets import ANY_EPC, VOCABULARIES
 from gateway.epcis.problem import not_found, parameter_problem
 from gateway.http.epcis import tokens
 from gateway.http.epcis.context import PAGE_DEFAULT, PAGE_MAX, RequestContext, json_response
+from supply.epcis.events import EventType
+from supply.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS
 
 Handler = Callable[[RequestContext], Awaitable[web.StreamResponse]]
 RESOURCES: Final = (

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from aiohttp import web
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.stored_queries import SUBSCRIPTION_ID_BYTES, Subscription
 from gateway.http.epcis import events, sockets, tokens

@@ -3,8 +3,8 @@
 import re
 from typing import Final
 
+from chain.charsets import UTF_8, codec_of
 from chain.errors import MedlockError
-from client.charsets import UTF_8, codec_of
 from gateway.http.app_keys import RESOURCES
 from gateway.http.epcis.context import INTAKE_HEADER, PATIENT_HEADER, RequestContext
 from gateway.index.inbox import Content, Rejection

@@ -10,7 +10,7 @@ from typing import Final
 
 from aiohttp import WSCloseCode, web
 
-from client.fhir_json import canonical
+from chain.exact_json import canonical
 from gateway.epcis.model.documents import query_document
 from gateway.epcis.model.facets import time_ms
 from gateway.epcis.model.query import Query

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from itertools import batched
 from typing import Final
 
-from client.fhir_json import canonical
+from chain.exact_json import canonical
 from gateway.fhir.bundles import Entry
 from gateway.fhir.outcome import FhirProblem
 from gateway.fhir.planning import EntryNames

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from chain.errors import InvalidMessage
-from client.fhir_json import Value, canonical, parse
+from chain.exact_json import Value, canonical, parse
 from gateway.core.chain import Chain
 from gateway.core.errors import Unreadable
 from gateway.fhir.meta import with_server_elements

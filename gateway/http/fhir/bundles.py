@@ -12,7 +12,7 @@ from http import HTTPStatus
 from typing import Final
 
 from chain.errors import MedlockError
-from client.fhir_json import canonical, verbatim
+from chain.exact_json import canonical, verbatim
 from gateway.core.on_demand import Rebuilding
 from gateway.fhir.bundles import (
     BundleRequest,

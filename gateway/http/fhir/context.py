@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 from aiohttp import web
 
-from client.fhir_json import Value, canonical, parse
+from chain.exact_json import Value, canonical, parse
 from client.wire import CORRECTION_HEADER, IDEMPOTENCY_HEADER, PATIENT_HEADER, USER_HEADER
 from gateway.fhir.bundles import Entry
 from gateway.fhir.identity import etag

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from aiohttp import web
 
-from client.fhir_json import canonical
+from chain.exact_json import canonical
 from gateway.fhir.outcome import outcome
 from gateway.http.fhir.negotiation import CONTENT_TYPE
 from gateway.repository.errors import to_problem

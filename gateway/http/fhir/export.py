@@ -10,7 +10,7 @@ from typing import Final
 
 from aiohttp import web
 
-from client.fhir_json import Value, canonical
+from chain.exact_json import Value, canonical
 from gateway.core.errors import ReadError
 from gateway.fhir.identity import instant
 from gateway.fhir.names import Resource

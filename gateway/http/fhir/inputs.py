@@ -3,7 +3,7 @@
 from collections.abc import Collection
 from typing import Final
 
-from client.fhir_json import Number, Value, canonical
+from chain.exact_json import Number, Value, canonical
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.search.query import PARAMETERS_MAX, QUERY_CHARACTERS_MAX
 from gateway.http.fhir.context import RequestContext, as_resource

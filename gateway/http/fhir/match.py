@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final
 
 from chain.errors import Rejected
-from client.fhir_json import Number, Value
+from chain.exact_json import Number, Value
 from gateway.fhir.names import Member, Resource, reference_to
 from gateway.fhir.outcome import FhirProblem, Issue, incomplete, outcome, problem
 from gateway.fhir.questions import QUESTION_NAMES_MAX, question_of

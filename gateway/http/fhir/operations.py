@@ -6,7 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
-from client.fhir_json import Number, Value, canonical
+from chain.exact_json import Number, Value, canonical
 from gateway.fhir.capability import capability_statement
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import ISSUES_MAX, FhirProblem, Issue, outcome, problem

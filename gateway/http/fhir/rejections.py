@@ -7,9 +7,9 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from chain.charsets import UTF_8, codec_of
 from chain.errors import Kind, MedlockError
 from client.bundle import objects_at
-from client.charsets import UTF_8, codec_of
 from gateway.fhir.bundles import EntryResponse
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import Issue

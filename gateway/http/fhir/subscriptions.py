@@ -2,7 +2,7 @@
 
 from aiohttp import web
 
-from client.fhir_json import Number
+from chain.exact_json import Number
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import problem
 from gateway.http.app_keys import SUBSCRIPTIONS

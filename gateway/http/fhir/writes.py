@@ -5,7 +5,7 @@ from urllib.parse import urlencode
 
 from aiohttp import web
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir.bundles import Method, Request, SingleWrite, condition_in, location
 from gateway.fhir.fhirpath_patch import malformed
 from gateway.fhir.meta import with_server_elements

@@ -11,9 +11,9 @@ from functools import partial
 from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
+from chain.exact_json import parse
 from client.crypto.note import open_note
 from client.errors import NotARecipient, Tampered
-from client.fhir_json import parse
 from gateway.core.chain import NoQuorum
 from gateway.core.contents import Contents
 from gateway.core.errors import ReadError

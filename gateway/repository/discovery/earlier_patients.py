@@ -7,7 +7,7 @@ would take a write and a logged read for each.
 from collections.abc import Iterable
 from functools import partial
 
-from client.fhir_json import parse
+from chain.exact_json import parse
 from gateway.records.emergency_details import copy_id
 from gateway.records.permissions import Requester
 from gateway.repository.detail_copies import DetailCopy, plan_copy

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir.meta import is_ledgers
 from gateway.fhir.names import EXTENSION, MEMBER
 from gateway.fhir.outcome import CODES_URI

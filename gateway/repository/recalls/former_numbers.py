@@ -13,9 +13,9 @@ from gateway.repository.context import Context
 from ledger.identity.links import replaced_ids
 from ledger.ids import owner_of
 from ledger.state import StateReader
-from supply_view.answers.dispensings import uses_by
-from supply_view.answers.progress import Progress
-from supply_view.answers.recalls import Use
+from supply.view.answers.dispensings import uses_by
+from supply.view.answers.progress import Progress
+from supply.view.answers.recalls import Use
 
 TagsOf = Callable[[list[int]], Awaitable[Mapping[int, tuple[bytes, str]]]]
 """Returns the patient tag and the ID of each readable event, by its number."""

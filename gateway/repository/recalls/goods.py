@@ -12,8 +12,6 @@ from functools import cache
 from urllib.parse import quote, unquote
 
 from chain.errors import InvalidMessage
-from client.epcis.facts import hidden_name
-from client.epcis.keys import from_elements
 from client.supply.recall_records import RecordCaution
 from gateway.fhir.goods import Goods, is_placeholder
 from gateway.fhir.goods_hints import BY_CODE, code_forms
@@ -31,11 +29,13 @@ from ledger.supply.naming import (
     packaging_levels,
     product_name,
 )
-from supply_view.answers.recalls import Reach
-from supply_view.indexes import OfJob
-from supply_view.names import has_gtin
-from supply_view.rules.goods import ItemOf, Routes
-from supply_view.snapshot import Snapshot
+from supply.epcis.facts import hidden_name
+from supply.epcis.keys import from_elements
+from supply.view.answers.recalls import Reach
+from supply.view.indexes import OfJob
+from supply.view.names import has_gtin
+from supply.view.rules.goods import ItemOf, Routes
+from supply.view.snapshot import Snapshot
 
 Cautions = tuple[RecordCaution, ...]
 

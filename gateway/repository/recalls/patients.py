@@ -43,9 +43,9 @@ from ledger.schema.quality import ACKNOWLEDGMENT
 from ledger.state import StateReader, decoded
 from ledger.supply.naming import gtin_of
 from node.backend import Busy
-from supply_view.answers.progress import Concern, Progress, RecordSearch
-from supply_view.answers.recalls import Reach, Use
-from supply_view.snapshot import Snapshot
+from supply.view.answers.progress import Concern, Progress, RecordSearch
+from supply.view.answers.recalls import Reach, Use
+from supply.view.snapshot import Snapshot
 
 _PLACE_DIGITS: Final = 32
 """A page token is a place in the list, followed by a keyed hash of the list up to that place."""

@@ -21,8 +21,8 @@ from ledger.supply.recalls import has_unanswered_match
 from node.api.routes.recall_concerns import answered_until_ms
 from node.backend import Busy, ViewUnavailable
 from node.containment import in_short, is_local
-from supply_view.answers.progress import progress_of
-from supply_view.snapshot import Snapshot
+from supply.view.answers.progress import progress_of
+from supply.view.snapshot import Snapshot
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 CHECK_S: Final = 600

@@ -10,8 +10,8 @@ from html import escape
 from typing import Final
 from uuid import UUID, uuid5
 
+from chain.exact_json import Value
 from client.bundle import objects_at
-from client.fhir_json import Value
 from gateway.fhir.current import NOT_CURRENT, dosages, is_current, statuses
 from gateway.fhir.identity import instant, to_owner, to_record
 from gateway.fhir.names import MEMBER, RECORD, Member, Resource, concept

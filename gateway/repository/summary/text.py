@@ -7,8 +7,8 @@ agreement.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from chain.exact_json import Number, Value
 from client.bundle import objects_at
-from client.fhir_json import Number, Value
 from gateway.fhir.names import Resource
 
 _UNITS: Final = {

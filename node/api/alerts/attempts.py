@@ -18,9 +18,9 @@ from node.api.alerts.rejections import EVIDENCE, UNANNOUNCED, rejection_in
 from node.api.alerts.viewer import Viewer
 from node.api.routes.findings import waits_until_ms
 from storage.protocols import Store
-from supply_view.answers.findings import Finding, findings_of
-from supply_view.answers.objections import newest_first, oldest_first
-from supply_view.facts import Event
+from supply.view.answers.findings import Finding, findings_of
+from supply.view.answers.objections import newest_first, oldest_first
+from supply.view.facts import Event
 
 _BLOCKS_CACHED: Final = 8
 

@@ -5,12 +5,12 @@ from functools import cache, partial
 
 from client.models.supply_alerts import SupplyAlert
 from node.api.alerts.viewer import DETAILS_MAX, Viewer
-from supply_view.answers.objections import objections_with
-from supply_view.answers.stays import annulment_of, is_retracted
-from supply_view.facts import ClaimDecision, Event
-from supply_view.indexes import Naming, OfClaim
-from supply_view.names import has_gtin, product_of
-from supply_view.rules.lots import Importers
+from supply.view.answers.objections import objections_with
+from supply.view.answers.stays import annulment_of, is_retracted
+from supply.view.facts import ClaimDecision, Event
+from supply.view.indexes import Naming, OfClaim
+from supply.view.names import has_gtin, product_of
+from supply.view.rules.lots import Importers
 
 
 def contested_intakes(viewer: Viewer) -> Iterator[SupplyAlert]:

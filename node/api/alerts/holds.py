@@ -8,13 +8,13 @@ from ledger.schema.quality import SUSPECT, SuspectEntry
 from ledger.supply import lookups
 from ledger.supply.naming import is_class
 from node.api.alerts.viewer import DETAILS_MAX, Viewer
-from supply_view.answers.deliveries import contents_of
-from supply_view.names import has_gtin, product_of
-from supply_view.order import time_at
-from supply_view.rules.goods import BARRED, HERE, Grade, Hold, ItemOf, State, Stock
-from supply_view.rules.orders import class_holds
-from supply_view.rules.rows import ItemHeld, Objection
-from supply_view.rules.tree import Location
+from supply.view.answers.deliveries import contents_of
+from supply.view.names import has_gtin, product_of
+from supply.view.order import time_at
+from supply.view.rules.goods import BARRED, HERE, Grade, Hold, ItemOf, State, Stock
+from supply.view.rules.orders import class_holds
+from supply.view.rules.rows import ItemHeld, Objection
+from supply.view.rules.tree import Location
 
 _AT_HAND: Final[tuple[State, ...]] = (*HERE, "dispensed")
 

@@ -8,7 +8,7 @@ from ledger.schema.quality import RECALL
 from ledger.schema.supply_fields import RecallClass
 from ledger.supply import lookups
 from node.api.alerts.viewer import DETAILS_MAX, Viewer
-from supply_view.answers.progress import Concern
+from supply.view.answers.progress import Concern
 
 _KINDS: Final[Mapping[Concern, SupplyAlertKind]] = {
     "held": "recall.held",

@@ -9,10 +9,10 @@ from ledger.schema.stock import NOTICE
 from ledger.supply.naming import gtin_of, product_name
 from node.api.alerts.viewer import Viewer
 from node.api.routes.notices import NoticeBoard, group_of
-from supply_view.names import product_of
-from supply_view.order import time_at
-from supply_view.rules.goods import PACKS, Stock
-from supply_view.rules.rows import Counted
+from supply.view.names import product_of
+from supply.view.order import time_at
+from supply.view.rules.goods import PACKS, Stock
+from supply.view.rules.rows import Counted
 
 
 def expired_lots(viewer: Viewer) -> Iterator[SupplyAlert]:

@@ -6,16 +6,16 @@ from typing import Final
 from client.models.supply_alerts import SupplyAlert
 from ledger.supply.naming import is_class
 from node.api.alerts.viewer import DETAILS_MAX, Viewer
-from supply_view.answers.corrections import corrections_for
-from supply_view.answers.deliveries import contents_of, items_in, open_deliveries
-from supply_view.answers.objections import objections_with
-from supply_view.answers.usage import changes_since
-from supply_view.facts import Event, Fact
-from supply_view.indexes import Naming
-from supply_view.names import product_of
-from supply_view.order import number_at, position_at, time_at
-from supply_view.rules.goods import BARRED, HERE, Holders, Routes
-from supply_view.rules.rows import Reimported
+from supply.view.answers.corrections import corrections_for
+from supply.view.answers.deliveries import contents_of, items_in, open_deliveries
+from supply.view.answers.objections import objections_with
+from supply.view.answers.usage import changes_since
+from supply.view.facts import Event, Fact
+from supply.view.indexes import Naming
+from supply.view.names import product_of
+from supply.view.order import number_at, position_at, time_at
+from supply.view.rules.goods import BARRED, HERE, Holders, Routes
+from supply.view.rules.rows import Reimported
 
 _UNBACKED: Final = ("not_enough", "unverified", "suspect")
 """The findings for shipping a quantity that was lacking, found by a count, or itself unbacked."""

@@ -13,13 +13,13 @@ from ledger.state import StateReader, decoded
 from ledger.supply.roles import manufacturer_of
 from node.api.routes.notices import GroupLookup
 from node.api.routes.stock_list import ProductStock, product_stocks, stock_rows
-from supply_view.answers.deliveries import OpenDelivery, open_deliveries
-from supply_view.answers.progress import Concern
-from supply_view.answers.stock import Shelves
-from supply_view.names import product_of
-from supply_view.rules.goods import HERE
-from supply_view.rules.tree import Location, Tree
-from supply_view.snapshot import Snapshot
+from supply.view.answers.deliveries import OpenDelivery, open_deliveries
+from supply.view.answers.progress import Concern
+from supply.view.answers.stock import Shelves
+from supply.view.names import product_of
+from supply.view.rules.goods import HERE
+from supply.view.rules.tree import Location, Tree
+from supply.view.snapshot import Snapshot
 
 RECENT_MS: Final = 30 * DAY_MS
 """For how long an alert lasts if nothing else can end it."""

@@ -10,15 +10,15 @@ from ledger.supply.naming import gtin_of
 from node.api.goods.responses import contents, event_entry, hold_reasons, shipment_of
 from node.api.routes.supply_parameters import ActionAt
 from storage.protocols import StateSnapshot
-from supply_view.answers import causes, deliveries, item_states, traces
-from supply_view.answers.findings import outcome_of
-from supply_view.answers.histories import Entry, latest_events
-from supply_view.answers.labels import voucher_of
-from supply_view.answers.orders import Orders, in_force
-from supply_view.rules.goods import Unmade
-from supply_view.rules.lots import item_expiry
-from supply_view.rules.tree import Location
-from supply_view.snapshot import Snapshot
+from supply.view.answers import causes, deliveries, item_states, traces
+from supply.view.answers.findings import outcome_of
+from supply.view.answers.histories import Entry, latest_events
+from supply.view.answers.labels import voucher_of
+from supply.view.answers.orders import Orders, in_force
+from supply.view.rules.goods import Unmade
+from supply.view.rules.lots import item_expiry
+from supply.view.rules.tree import Location
+from supply.view.snapshot import Snapshot
 
 EVENTS_SHOWN: Final = 16
 

@@ -1,6 +1,6 @@
 """Finds all reasons not to dispense scanned goods.
 
-The supply view decides about the goods (`supply_view.answers.scanner`). This module adds the label
+The supply view decides about the goods (`supply.view.answers.scanner`). This module adds the label
 and the member's own right to dispense.
 """
 
@@ -20,17 +20,17 @@ from ledger.supply.roles import DISPENSER_ROLES
 from node.api.goods import refusals
 from node.api.goods.labels import Scanning, expiry_findings, lot_findings, separator_finding
 from node.api.goods.responses import amendment_of, hold_reasons
-from supply_view.answers import causes, labels
-from supply_view.answers.histories import is_unmeasured
-from supply_view.answers.holders import has_held_goods, has_only_packs
-from supply_view.answers.item_states import temperature_range
-from supply_view.answers.scanner import Scan, scan
-from supply_view.facts import USES, Decision, Event
-from supply_view.names import product_of
-from supply_view.rules.goods import Unmade
-from supply_view.rules.lots import LotOf, item_expiry, lot_expiry
-from supply_view.rules.tree import Location
-from supply_view.snapshot import Snapshot
+from supply.view.answers import causes, labels
+from supply.view.answers.histories import is_unmeasured
+from supply.view.answers.holders import has_held_goods, has_only_packs
+from supply.view.answers.item_states import temperature_range
+from supply.view.answers.scanner import Scan, scan
+from supply.view.facts import USES, Decision, Event
+from supply.view.names import product_of
+from supply.view.rules.goods import Unmade
+from supply.view.rules.lots import LotOf, item_expiry, lot_expiry
+from supply.view.rules.tree import Location
+from supply.view.snapshot import Snapshot
 
 _HIDDEN: Final = Finding(
     "serial_hidden", "the serial number is hidden on the ledger, and this node has no key for you"

@@ -15,10 +15,10 @@ from node.api.routes.findings import waits_until_ms
 from node.api.server.calls import Call
 from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot, Store
-from supply_view.answers.excursions import excursions_of
-from supply_view.answers.findings import findings_of
-from supply_view.facts import Event
-from supply_view.snapshot import Snapshot
+from supply.view.answers.excursions import excursions_of
+from supply.view.answers.findings import findings_of
+from supply.view.facts import Event
+from supply.view.snapshot import Snapshot
 
 
 class Captured(NamedTuple):

@@ -5,17 +5,17 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from client.epcis.facts import hidden_name
 from client.models.supply import Finding, FindingCode
 from client.supply.phrases import format_expiry
 from client.supply.scanned import Scanned, possibly_meant
 from ledger.state import StateReader
 from ledger.supply import lookups
 from ledger.supply.naming import is_lot
-from supply_view.answers.labels import Dates, item_dates, lot_dates, lot_number_of
-from supply_view.rules.goods import ItemOf
-from supply_view.rules.lots import LotOf
-from supply_view.snapshot import Snapshot
+from supply.epcis.facts import hidden_name
+from supply.view.answers.labels import Dates, item_dates, lot_dates, lot_number_of
+from supply.view.rules.goods import ItemOf
+from supply.view.rules.lots import LotOf
+from supply.view.snapshot import Snapshot
 
 _SCANNER: Final = "check the scanner's settings"
 

@@ -10,14 +10,14 @@ from ledger.schema.supply_fields import Hold
 from ledger.supply.amounts import total_of
 from ledger.supply.naming import gtin_of
 from node.api.goods.responses import amendment_of
-from supply_view.answers import causes, holders, labels
-from supply_view.answers.histories import own_numbers
-from supply_view.answers.item_states import STATUSES
-from supply_view.answers.orders import Orders, in_force
-from supply_view.rules.goods import HERE
-from supply_view.rules.lots import LotOf, OwnDate, lot_expiry, unit_of
-from supply_view.rules.tree import Tree
-from supply_view.snapshot import Snapshot
+from supply.view.answers import causes, holders, labels
+from supply.view.answers.histories import own_numbers
+from supply.view.answers.item_states import STATUSES
+from supply.view.answers.orders import Orders, in_force
+from supply.view.rules.goods import HERE
+from supply.view.rules.lots import LotOf, OwnDate, lot_expiry, unit_of
+from supply.view.rules.tree import Tree
+from supply.view.snapshot import Snapshot
 
 _EVENTS_SHOWN: Final = 16
 _NEVER_MS: Final = (1 << 63) - 1

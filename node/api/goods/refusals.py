@@ -7,11 +7,11 @@ from client.models.supply import Finding, FindingCode, HoldReason
 from client.supply.phrases import HOLDS, format_time_ago
 from ledger.codes import REJECTIONS
 from ledger.schema.supply_fields import Hold
-from supply_view.answers.causes import SERIOUSNESS
-from supply_view.answers.item_states import STATUSES, ending_of
-from supply_view.facts import Event
-from supply_view.rules.tree import Location
-from supply_view.snapshot import Snapshot
+from supply.view.answers.causes import SERIOUSNESS
+from supply.view.answers.item_states import STATUSES, ending_of
+from supply.view.facts import Event
+from supply.view.rules.tree import Location
+from supply.view.snapshot import Snapshot
 
 BEHIND: Final = Finding(
     "behind", "this node has yet to work through recent events, so it cannot approve the goods"

@@ -9,11 +9,11 @@ from ledger.state import StateReader
 from ledger.supply import lookups
 from ledger.supply.amounts import total_of
 from ledger.supply.quality.conditions import adverse_term
-from supply_view.answers import deliveries
-from supply_view.answers.causes import Cause
-from supply_view.answers.labels import Dates
-from supply_view.rules.rows import Portion
-from supply_view.snapshot import Snapshot
+from supply.view.answers import deliveries
+from supply.view.answers.causes import Cause
+from supply.view.answers.labels import Dates
+from supply.view.rules.rows import Portion
+from supply.view.snapshot import Snapshot
 
 
 def event_entry(state: StateReader, number: int) -> EventEntry:

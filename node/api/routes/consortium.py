@@ -37,9 +37,9 @@ from node.api.server.problems import not_found
 from node.api.server.routing import Router
 from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
-from supply_view.answers.deliveries import open_deliveries
-from supply_view.rules.goods import Stock
-from supply_view.snapshot import Snapshot
+from supply.view.answers.deliveries import open_deliveries
+from supply.view.rules.goods import Stock
+from supply.view.snapshot import Snapshot
 
 ROUTES: Final = Router()
 REMAINING_GOODS_MAX: Final = 100

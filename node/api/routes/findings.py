@@ -37,8 +37,8 @@ from node.api.server.problems import not_found
 from node.api.server.routing import BYTES, Media, Router, responds_with
 from node.backend import Backend, ViewUnavailable
 from storage.protocols import StateSnapshot
-from supply_view.answers.findings import Finding, outcome_of
-from supply_view.snapshot import Snapshot
+from supply.view.answers.findings import Finding, outcome_of
+from supply.view.snapshot import Snapshot
 
 ROUTES: Final = Router()
 _NUMBER: Final = "[1-9][0-9]{0,14}"

@@ -46,17 +46,17 @@ from node.api.server.problems import Problem, not_found
 from node.api.server.routing import Router
 from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
-from supply_view.answers.causes import holds_in
-from supply_view.answers.deliveries import OpenDelivery, open_deliveries
-from supply_view.answers.doubts import TooLongError, Walk, unapplied_facts
-from supply_view.answers.goods import container_of, exports_of
-from supply_view.answers.holds import holds_before
-from supply_view.answers.item_states import temperature_range
-from supply_view.answers.labels import importers_of
-from supply_view.answers.own_holds import proposed_lift
-from supply_view.answers.traces import trace
-from supply_view.conversion import members_acted_for
-from supply_view.snapshot import Snapshot
+from supply.view.answers.causes import holds_in
+from supply.view.answers.deliveries import OpenDelivery, open_deliveries
+from supply.view.answers.doubts import TooLongError, Walk, unapplied_facts
+from supply.view.answers.goods import container_of, exports_of
+from supply.view.answers.holds import holds_before
+from supply.view.answers.item_states import temperature_range
+from supply.view.answers.labels import importers_of
+from supply.view.answers.own_holds import proposed_lift
+from supply.view.answers.traces import trace
+from supply.view.conversion import members_acted_for
+from supply.view.snapshot import Snapshot
 
 ROUTES: Final = Router()
 

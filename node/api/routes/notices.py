@@ -9,9 +9,9 @@ from ledger.state import StateReader, decoded
 from ledger.supply import lookups
 from ledger.supply.amounts import millionths
 from ledger.supply.naming import gtin_of, product_name
-from supply_view.answers.stock import Shelves
-from supply_view.facts import ONE
-from supply_view.snapshot import Snapshot
+from supply.view.answers.stock import Shelves
+from supply.view.facts import ONE
+from supply.view.snapshot import Snapshot
 
 _GTIN_LENGTH: Final = 14
 _KINDS: Final[dict[str, NoticeKind]] = {kind: kind for kind in get_args(NoticeKind)}

@@ -6,8 +6,8 @@ from ledger.schema.quality import ACKNOWLEDGMENT, AcknowledgmentEntry, RecallEnt
 from ledger.state import StateReader, decoded
 from ledger.supply.recalls import has_unanswered_match
 from node.api.server.calls import Call
-from supply_view.answers.progress import Concern, Progress
-from supply_view.snapshot import Snapshot
+from supply.view.answers.progress import Concern, Progress
+from supply.view.snapshot import Snapshot
 
 
 def answered_until_ms(entry: RecallEntry, answer: AcknowledgmentEntry | None) -> int:

@@ -40,11 +40,11 @@ from node.api.server.parameters import LIMIT, NEXT, choice, identifier, matching
 from node.api.server.routing import Router
 from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
-from supply_view.answers.dispensings import Given, given_by, uses_by
-from supply_view.answers.progress import GIVEN, Holding, MemberProgress, Progress, quantity_of
-from supply_view.answers.recalls import Scope, covered_by
-from supply_view.rules.goods import HERE, State
-from supply_view.snapshot import Snapshot
+from supply.view.answers.dispensings import Given, given_by, uses_by
+from supply.view.answers.progress import GIVEN, Holding, MemberProgress, Progress, quantity_of
+from supply.view.answers.recalls import Scope, covered_by
+from supply.view.rules.goods import HERE, State
+from supply.view.snapshot import Snapshot
 
 ROUTES: Final = Router()
 OUTCOMES_LISTED_MAX: Final = 1_000

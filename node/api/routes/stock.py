@@ -21,8 +21,8 @@ from node.api.server.parameters import LIMIT, NEXT, matching, named, number
 from node.api.server.routing import Router
 from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
-from supply_view.answers.stock import Shelves, is_current
-from supply_view.snapshot import Snapshot
+from supply.view.answers.stock import Shelves, is_current
+from supply.view.snapshot import Snapshot
 
 ROUTES: Final = Router()
 

@@ -14,9 +14,9 @@ from ledger.schema.goods import ProductEntry
 from ledger.state import StateReader, decoded
 from ledger.supply.naming import gtin_of
 from ledger.supply.roles import product_of
-from supply_view.answers.stock import LotStock, Shelves
-from supply_view.answers.usage import Usage, changes_since, period_start_ms, usage_of
-from supply_view.facts import ONE
+from supply.view.answers.stock import LotStock, Shelves
+from supply.view.answers.usage import Usage, changes_since, period_start_ms, usage_of
+from supply.view.facts import ONE
 
 _SUPPLIERS: Final[tuple[Role, ...]] = ("manufacturer", "wholesaler")
 

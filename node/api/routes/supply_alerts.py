@@ -14,8 +14,8 @@ from node.api.server.calls import Call
 from node.api.server.parameters import matching, named, number
 from node.api.server.routing import Router
 from storage.protocols import StateSnapshot
-from supply_view.answers.stock import is_current
-from supply_view.snapshot import Snapshot
+from supply.view.answers.stock import is_current
+from supply.view.snapshot import Snapshot
 
 ROUTES: Final = Router()
 ALERTS_LISTED_MAX: Final = 1_000

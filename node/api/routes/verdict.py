@@ -10,7 +10,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from client import endpoints
-from client.epcis.keys import from_elements
 from client.models.supply import Finding, FindingCode, NextStep, StepCode, Verdict
 from client.supply.phrases import CHECK_SCANNER
 from client.supply.scanned import Scanned, scan
@@ -25,8 +24,9 @@ from node.api.server.parameters import matching, named, number
 from node.api.server.routing import Router
 from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
-from supply_view.answers.own_holds import liftable, may_hold
-from supply_view.snapshot import Snapshot
+from supply.epcis.keys import from_elements
+from supply.view.answers.own_holds import liftable, may_hold
+from supply.view.snapshot import Snapshot
 
 ROUTES: Final = Router()
 STEPS: Final[Mapping[StepCode, str]] = {

@@ -8,10 +8,10 @@ from urllib.parse import parse_qsl
 import msgspec
 from aiohttp import web
 
+from chain import charsets
 from chain.document import from_document
 from chain.errors import InvalidMessage
-from client import charsets
-from client.fhir_json import VALUES_MAX, check_values, values_at_most
+from chain.exact_json import VALUES_MAX, check_values, values_at_most
 from client.transfers import arriving
 from client.wire import SUBMISSION, Submission
 from node.api.server.body_memory import HELD

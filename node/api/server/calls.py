@@ -54,9 +54,9 @@ from node.health.condition import Freshness
 from node.lanes import Lanes
 from p2p.network import Network as PeerNetwork
 from storage.protocols import StateSnapshot
-from supply_view.answers.progress import RecordSearch
-from supply_view.answers.progress_cache import ProgressCache
-from supply_view.snapshot import Snapshot
+from supply.view.answers.progress import RecordSearch
+from supply.view.answers.progress_cache import ProgressCache
+from supply.view.snapshot import Snapshot
 
 MSGPACK: Final = CONTENT_TYPE
 JSON: Final = "application/json"

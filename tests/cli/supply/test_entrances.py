@@ -16,12 +16,12 @@ from msgspec.structs import replace
 
 from client.builder import TransactionBuilder
 from client.capture.planning import CaptureOptions, fallback_id, plan
-from client.epcis.document import parse_document
 from client.wallets.wallet import new_wallet
 from ledger.ids import event_category
 from ledger.prepare import prepare
 from ledger.schema.goods import EVENT, EventEntry, SupplyCapture
 from ledger.state import decoded
+from supply.epcis.document import parse_document
 from testnet.goods import events, names
 from testnet.goods.events import Event
 from tests.cli.supply_commands import EXPIRY, PRODUCT, SupplyCommands

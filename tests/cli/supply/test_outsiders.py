@@ -6,9 +6,9 @@ from functools import partial
 
 import pytest
 
-from client.epcis.keys import check_digit
 from client.wallets.key_replacement import with_pending_organization_key
 from client.wallets.wallet import update_wallet
+from supply.epcis.keys import check_digit
 from testnet.goods import events, names
 from tests.cli.supply_commands import PRODUCT, SupplyCommands
 from tests.support import outsiders

@@ -10,7 +10,7 @@ from urllib.parse import quote
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from client.epcis.keys import check_digit
+from supply.epcis.keys import check_digit
 from tests.gateway.http.harness import Harness, Hospital, Reply, served
 from tests.support.waiting import async_until
 

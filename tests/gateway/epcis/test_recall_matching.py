@@ -13,7 +13,7 @@ from gateway.fhir.search.extract import extract
 from gateway.repository.recalls.goods import RecalledGoods, Serials
 from ledger.schema.goods import ProductRegister
 from ledger.state import decoded
-from supply_view.answers.recalls import Scope, reach_of
+from supply.view.answers.recalls import Scope, reach_of
 from testnet.goods import names
 from tests.gateway.epcis.http.market import PACK, PRODUCT
 from tests.gateway.epcis.http.recorded_goods import (
@@ -34,7 +34,7 @@ from tests.gateway.epcis.http.recorded_goods import (
     use,
 )
 from tests.ledger.supply.harness import SupplyHarness
-from tests.supply_view import telling
+from tests.supply.view import telling
 
 UNSURE = f"{NO_PRODUCT} {NO_LOT}"
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from client.fhir_json import Value, parse
+from chain.exact_json import Value, parse
 from tests.support.samples import bundles
 
 

@@ -11,7 +11,7 @@ CODE = re.compile(r'"((?:fhir|bundle|consent|condition|reference|json)\.[a-z_0-9
 def test_documents_every_error_code() -> None:
     sources = [
         *(ROOT / "gateway" / "fhir").glob("*.py"),
-        ROOT / "client" / "fhir_json.py",
+        ROOT / "chain" / "exact_json.py",
     ]
     for source in sources:
         for code in CODE.findall(source.read_text()):

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import Number, canonical
+from chain.exact_json import Number, canonical
 from client.labels import is_labeled
 from gateway.fhir.goods import goods_used
 from gateway.hl7v2.conversion import MERGES

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import canonical
+from chain.exact_json import canonical
 from gateway.hl7v2.acknowledgment import acknowledge
 from gateway.hl7v2.message import Rejected, read_header
 from tests.gateway.harness import Hospitals

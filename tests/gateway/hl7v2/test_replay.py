@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import canonical
+from chain.exact_json import canonical
 from gateway.fhir.names import EVENT_TIME
 from gateway.hl7v2 import statements
 from gateway.hl7v2.resources import MESSAGE_TIME

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import Number
+from chain.exact_json import Number
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import message, open_ward, pid, with_keys
 from tests.gateway.hl7v2.messages import OBR, Store, converted, frame, segment

@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Any
 
-from client.fhir_json import canonical
+from chain.exact_json import canonical
 from gateway.records.writing import Draft
 from ledger.identity.persons import has_keys
 from ledger.schema.identity_change import (

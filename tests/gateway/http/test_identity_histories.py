@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
+from chain.exact_json import canonical, parse
 from client.api import Client
 from client.errors import ApiError
-from client.fhir_json import canonical, parse
 from client.fhir_writing import Destination, put_bundle
 from client.transport import Request, Response
 from tests.gateway.http.feeds import CORRECTION, Feed, by, named, requesting, stub

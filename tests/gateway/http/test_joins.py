@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from chain.exact_json import canonical
 from client.builder import Provision, ProxyScope
-from client.fhir_json import canonical
 from client.wallets.wallet import Wallet, new_wallet, recipient
 from client.wallets.wallet import card as wallet_card
 from gateway.core.contents import ciphertexts

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from chain.exact_json import canonical
 from client.crypto.category import CategoryName
-from client.fhir_json import canonical
 from gateway.core.contents import ciphertexts
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.patients import repairs

@@ -20,7 +20,7 @@ from ledger.schema.fields import ACCESSED_RECORDS_MAX, STANDING_KEYS_MAX
 from ledger.schema.identity import KeyRotate, OrganizationRekey
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX
-from supply_view.order import SKEW_MS
+from supply.view.order import SKEW_MS
 from tests.ledger.consent_harness import ANNA, access, answer, consent_of, grant
 from tests.ledger.governance_harness import change, recount, vote
 from tests.ledger.harness import ENCRYPTION, GENERAL, Harness, genesis, key, person

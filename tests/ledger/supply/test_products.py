@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from chain.block import OK, Result
 from chain.errors import InvalidMessage
-from client.epcis.keys import KEYS
 from ledger.ids import organization_owner
 from ledger.schema.goods import (
     PRODUCT_SHARE,
@@ -17,6 +16,7 @@ from ledger.schema.goods import (
 )
 from ledger.supply import lookups
 from ledger.wellformed import check_action
+from supply.epcis.keys import KEYS
 from tests.ledger.harness import digest
 from tests.ledger.supply.harness import COLD, GTIN, PREFIXES, SupplyHarness, groups, lot, pack
 

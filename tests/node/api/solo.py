@@ -54,8 +54,8 @@ from node.supply.upkeep import Upkeep
 from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues, memory_store
 from storage.protocols import StateSnapshot
-from supply_view.answers.findings import Finding
-from supply_view.snapshot import Snapshot
+from supply.view.answers.findings import Finding
+from supply.view.snapshot import Snapshot
 
 ME = "hospital-a"
 START_MS = 1_700_000_000_000

@@ -5,10 +5,10 @@ from ledger.schema.goods import PRODUCT
 from node.api.alerts.pages import alert_page
 from node.api.alerts.viewer import Viewer
 from node.api.routes.stock_list import product_stocks, stock_rows
-from supply_view.answers.stock import Shelves
-from supply_view.conversion import ACTIONS, committed_facts
-from supply_view.facts import BlockFacts
-from supply_view.view import View
+from supply.view.answers.stock import Shelves
+from supply.view.conversion import ACTIONS, committed_facts
+from supply.view.facts import BlockFacts
+from supply.view.view import View
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import SupplyHarness
 from tests.ledger.supply.stock_harness import SMALL, register_group

@@ -14,7 +14,7 @@ from ledger.ids import organization_owner
 from ledger.schema.goods import EventContent
 from ledger.schema.record import CategoryOpen
 from simulator.goods import Step, capture_of
-from supply_view.view import View, copy_file
+from supply.view.view import View, copy_file
 from tests.support.randomness import random_bytes
 
 DAY_MS = 86_400_000
@@ -77,6 +77,6 @@ def keepers_of(parent: int) -> list[int]:
         with suppress(FileNotFoundError, ProcessLookupError):
             fields = (folder / "stat").read_bytes().rpartition(b")")[2].split()
             is_child = int(fields[1]) == parent
-            if is_child and b"supply_view.keeper" in (folder / "cmdline").read_bytes():
+            if is_child and b"supply.view.keeper" in (folder / "cmdline").read_bytes():
                 found.append(int(folder.name))
     return found

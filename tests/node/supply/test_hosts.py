@@ -24,8 +24,8 @@ from node.supply.process_host import ProcessHost
 from node.supply.questions import Questions
 from node.supply.upkeep import Upkeep
 from simulator.goods import PRODUCT, Step
-from supply_view.answers.findings import findings_since, parked_events
-from supply_view.view import WORK_PER_SECOND
+from supply.view.answers.findings import findings_since, parked_events
+from supply.view.view import WORK_PER_SECOND
 from tests.node.api.solo import ME, START_MS, Clock, Consortium, Solo, TransactionFactory
 from tests.node.supply.goods import (
     DAY_MS,

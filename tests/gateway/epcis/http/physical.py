@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from itertools import count
 from typing import Any
 
-from client.epcis.keys import check_digit
+from supply.epcis.keys import check_digit
 from testnet.goods import events, names
 from tests.gateway.epcis.http.market import AT_MS
 from tests.support.randomness import rng

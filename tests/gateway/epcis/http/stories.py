@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator
 from typing import Any
 
-from client.epcis.keys import check_digit
+from supply.epcis.keys import check_digit
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import PRODUCT, THIRD, B, Market

@@ -8,12 +8,11 @@ from typing import Any
 
 import pytest
 
-from client.epcis.document import EVENTS_MAX, parse_document
-from client.epcis.event_hash import event_hash_id
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.supply_fields import NAMES_MAX
 from ledger.supply import lookups
-from tests.client.epcis.xml_samples import HOSTILE, xml_document
+from supply.epcis.document import EVENTS_MAX, parse_document
+from supply.epcis.event_hash import event_hash_id
 from tests.gateway.epcis.epcis_client import (
     AS_SENT,
     PALLET,
@@ -34,6 +33,7 @@ from tests.gateway.epcis.epcis_client import (
 )
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import hospital, served
+from tests.supply.epcis.xml_samples import HOSTILE, xml_document
 
 URN = "urn:epc:id:sgtin:9521141.001234.7"
 EXISTS = "epcisException:ResourceAlreadyExistsException"

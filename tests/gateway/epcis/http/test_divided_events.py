@@ -13,7 +13,7 @@ import pytest
 
 from client.capture.nesting import Nesting
 from client.capture.parts import part_id
-from client.epcis.identifiers import parse_identifier
+from supply.epcis.identifiers import parse_identifier
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, document, encoded, events_in
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, read

@@ -4,8 +4,8 @@ import re
 from pathlib import Path
 from typing import Any, ClassVar
 
-from client.epcis.document import parse_document
 from ledger.schema.goods import PartyRegister
+from supply.epcis.document import parse_document
 from testnet.goods import names
 from tests.gateway.epcis.epcis_client import EpcisClient, encoded, event, problem, served
 from tests.gateway.harness import Hospitals

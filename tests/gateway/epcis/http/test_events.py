@@ -10,15 +10,15 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
-from client.epcis.document import parse_document
-from client.epcis.facts import capture_of
-from client.epcis.vocabulary import BIZ_STEPS
 from client.event_capture import EventToCapture, add_event
 from gateway.epcis.model.query import Query
 from gateway.epcis.service import events
 from gateway.records.writing import Destination
 from ledger.ids import event_category
 from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend
+from supply.epcis.document import parse_document
+from supply.epcis.facts import capture_of
+from supply.epcis.vocabulary import BIZ_STEPS
 from tests.gateway.epcis.epcis_client import (
     NAMESPACE,
     EpcisClient,

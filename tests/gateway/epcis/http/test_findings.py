@@ -7,13 +7,13 @@ import pytest
 from msgspec.structs import replace
 
 from chain.document import to_document
-from client.epcis.document import parse_document
-from client.epcis.facts import capture_of
+from chain.exact_json import canonical
 from client.event_capture import NO_CONTENT
-from client.fhir_json import canonical
 from client.models.findings import Check
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.supply_fields import ItemGroup
+from supply.epcis.document import parse_document
+from supply.epcis.facts import capture_of
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from client.epcis.document import parse_document
-from client.epcis.faults import InvalidDocument
 from ledger.schema.goods import ProductRegister
+from supply.epcis.document import parse_document
+from supply.epcis.faults import InvalidDocument
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document, problem
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market

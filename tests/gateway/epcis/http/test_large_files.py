@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from client.epcis.document import parse_document
 from ledger.schema.goods import ProductRegister
 from ledger.schema.supply_fields import NAMES_MAX
+from supply.epcis.document import parse_document
 from testnet.goods import events, names
 from testnet.goods.truckload import as_xml, truckload
 from tests.gateway.epcis.epcis_client import EpcisClient, document

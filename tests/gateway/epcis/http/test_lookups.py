@@ -5,9 +5,9 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from client.epcis.events import EventType
-from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS
 from gateway.epcis.service.supply import EpcisSettings
+from supply.epcis.events import EventType
+from supply.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS
 from tests.gateway.epcis.epcis_client import (
     AS_SENT,
     NAMESPACE,

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from client.epcis.document import parse_document
 from gateway.epcis.model.documents import DIFFERS
 from gateway.epcis.service.jobs import JOB
 from ledger.schema.goods import EVENT_COUNT
@@ -15,6 +14,7 @@ from ledger.schema.identity import OrganizationRekey
 from ledger.schema.record import RECORD
 from ledger.state import decoded
 from ledger.supply import lookups
+from supply.epcis.document import parse_document
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, document, encoded, events_in, problem
 from tests.gateway.epcis.http.market import PACK, PRODUCT, Market, commissioning

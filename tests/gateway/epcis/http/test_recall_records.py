@@ -15,11 +15,10 @@ from urllib.parse import quote
 
 import pytest
 
+from chain.exact_json import Number
 from client.builder import Provision
 from client.crypto.category import Recipient
 from client.endpoints import SUPPLY_ALERTS
-from client.epcis.facts import hidden_serial
-from client.fhir_json import Number
 from gateway.core.failures import FailurePosition
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.fhir.goods import as_used, goods_in
@@ -39,6 +38,7 @@ from ledger.schema.quality import RecallAcknowledge
 from ledger.schema.record import RecordRetract
 from ledger.state import decoded
 from storage.errors import AttachmentDamaged
+from supply.epcis.facts import hidden_serial
 from testnet.goods import events, names
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Terminal

@@ -8,11 +8,11 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from client.epcis.document import parse_document
-from client.epcis.events import Event
-from client.epcis.master_data import ProductData
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.goods import ProductRegister
+from supply.epcis.document import parse_document
+from supply.epcis.events import Event
+from supply.epcis.master_data import ProductData
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, document, encoded, problem
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, commissioning

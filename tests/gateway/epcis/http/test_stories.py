@@ -1,4 +1,4 @@
-"""Each everyday story of `tests/supply_view/stories.py` also holds as EPCIS events in gateways."""
+"""Each everyday story of `tests/supply/view/stories.py` also holds as EPCIS events in gateways."""
 
 import datetime as dt
 from contextlib import AsyncExitStack
@@ -13,7 +13,7 @@ from ledger.schema.goods import PartyRegister, ProductRegister
 from ledger.schema.quality import QuarantineLift, RecallOpen
 from ledger.schema.supply_fields import NO_PATIENT
 from ledger.supply.naming import names_in
-from supply_view.facts import Decision, Recall
+from supply.view.facts import Decision, Recall
 from testnet.goods import names
 from tests.gateway.epcis.epcis_client import EpcisClient, document, served
 from tests.gateway.epcis.http.market import read
@@ -21,9 +21,9 @@ from tests.gateway.epcis.http.stories import PARTIES, WRONG
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import hospital
 from tests.ledger.supply.harness import COLD, GTIN
-from tests.supply_view import telling
-from tests.supply_view.stories import STORIES
-from tests.supply_view.telling import HOSPITAL, MAKER, PHARMACY, WHOLESALER, Told
+from tests.supply.view import telling
+from tests.supply.view.stories import STORIES
+from tests.supply.view.telling import HOSPITAL, MAKER, PHARMACY, WHOLESALER, Told
 from tests.support.randomness import random_bytes
 
 pytestmark = pytest.mark.slow
@@ -173,7 +173,7 @@ class Telling:
             details["sensorElementList"] = [{"sensorMetadata": period, "sensorReport": [report]}]
         return details
 
-    # The questions of `tests.supply_view.asking`.
+    # The questions of `tests.supply.view.asking`.
 
     async def ask_stock(self, member, lot):
         rows = (await read(self.clients[member], "/v1/stock"))["rows"]

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from client.epcis.facts import hidden_serial
 from gateway.epcis.service import product_keys
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.ids import event_category
 from ledger.schema.identity import OrganizationRekey
+from supply.epcis.facts import hidden_serial
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import (
     commissioned,

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import parse
+from chain.exact_json import parse
 from gateway.epcis.model.criteria import Compared, Exists, Matching, OneOf, Within
 from gateway.epcis.model.facets import facets_of
 from gateway.epcis.model.names import STANDARD_PREFIXES

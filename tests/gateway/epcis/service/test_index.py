@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from client.fhir_json import canonical, parse
+from chain.exact_json import canonical, parse
 from gateway.database import Database
 from gateway.epcis.model.facets import DEPTH_MAX, facets_of, number, time_ms
 from gateway.epcis.model.query import QueryContext, from_url

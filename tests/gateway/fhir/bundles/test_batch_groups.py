@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import parse
+from chain.exact_json import parse
 from gateway.fhir.bundles import read_bundle
 from gateway.fhir.planning import LOOKUPS_MAX
 from gateway.http.fhir.batch_groups import independent_creates

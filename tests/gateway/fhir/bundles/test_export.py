@@ -10,8 +10,8 @@ from typing import Any
 import aiohttp
 import pytest
 
+from chain.exact_json import parse
 from client.builder import Provision
-from client.fhir_json import parse
 from gateway.fhir import names
 from gateway.fhir.identity import access_id, consent_id, provenance_id
 from gateway.fhir.references import references

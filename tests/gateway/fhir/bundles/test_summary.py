@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import parse
+from chain.exact_json import parse
 from client.wallets.wallet import recipient
 from gateway.fhir.names import CATEGORY
 from gateway.fhir.references import references

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
+from chain.exact_json import canonical
 from client import endpoints
 from client.builder import Provision
 from client.crypto.category import Recipient
-from client.fhir_json import canonical
 from ledger import queries
 from ledger.schema.care import CarePlanPropose
 from ledger.schema.record import RECORD

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.client.epcis.xml_samples import xml_document
 from tests.gateway.epcis.epcis_client import EpcisClient, document, event
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import adt, open_ward, pid
 from tests.gateway.http.harness import Harness, observation, patient
+from tests.supply.epcis.xml_samples import xml_document
 
 IS_UTF8 = "the text is UTF-8, but a single-byte character set is declared"
 NOT_VALID = "is not valid in the declared character set"

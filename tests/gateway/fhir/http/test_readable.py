@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import Number, canonical, parse
+from chain.exact_json import Number, canonical, parse
 from gateway.fhir.definitions import type_definition
 from gateway.fhir.search.parameters import parameters_of
 from gateway.fhir.supported import SUPPORTED

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import canonical
+from chain.exact_json import canonical
 from gateway.fhir.meta import without_server_elements
 from gateway.fhir.names import CATEGORY
 from gateway.records.writing import Destination

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from hashlib import sha256
 from typing import Any
 
-from client.fhir_json import Value, parse
+from chain.exact_json import Value, parse
 from gateway.database import Database
 from gateway.fhir.search.extract import extract
 from gateway.fhir.search.index import Position, SearchItem, SearchResult

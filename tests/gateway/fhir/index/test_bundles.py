@@ -9,8 +9,8 @@ from urllib.parse import quote
 
 import pytest
 
+from chain.exact_json import canonical
 from client.bundle import read_entries
-from client.fhir_json import canonical
 from gateway.database import Database
 from gateway.fhir.search.entry import ENTRY, Entry
 from gateway.fhir.search.extract import extract

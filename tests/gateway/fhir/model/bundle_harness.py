@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import Value, parse
+from chain.exact_json import Value, parse
 from gateway.fhir.bundles import BundleRequest, Entry, read_bundle
 from gateway.fhir.outcome import FhirProblem
 from gateway.fhir.ownership import KnownPatient, NewPatient, Owner, OwnOrganization

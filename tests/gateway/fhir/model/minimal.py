@@ -4,7 +4,7 @@ import json
 from importlib import import_module
 from typing import Any
 
-from client.fhir_json import Value, parse
+from chain.exact_json import Value, parse
 from gateway.fhir.validation import validate
 
 MINIMAL: dict[str, dict[str, Any]] = {

@@ -2,7 +2,7 @@
 
 import pytest
 
-from client.fhir_json import Value, canonical
+from chain.exact_json import Value, canonical
 from gateway.fhir.bundles import read_bundle
 from gateway.fhir.meta import without_server_elements
 from gateway.fhir.ownership import KnownPatient, NewPatient, OwnOrganization

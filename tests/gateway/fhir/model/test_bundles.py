@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from client.fhir_json import Value, parse
+from chain.exact_json import Value, parse
 from gateway.fhir.bundles import (
     ENTRIES_MAX,
     EntryResponse,

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chain.exact_json import Value, canonical, parse
 from client.builder import Provision
-from client.fhir_json import Value, canonical, parse
 from gateway.fhir import consents
 from gateway.fhir.identity import FOREVER_MS, consent_id
 from gateway.fhir.names import Member, Principal

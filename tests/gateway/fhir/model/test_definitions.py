@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir.definitions import (
     Definition,
     resource_definition,

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import Value, canonical, parse
+from chain.exact_json import Value, canonical, parse
 from gateway.fhir import audit, careplans, provenance
 from gateway.fhir.capability import capability_statement
 from gateway.fhir.identity import case_id, consent_id, instant, provenance_id

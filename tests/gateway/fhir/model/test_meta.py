@@ -1,6 +1,6 @@
 """Adding and removing id and meta leaves all other bytes unchanged."""
 
-from client.fhir_json import Value, canonical, parse
+from chain.exact_json import Value, canonical, parse
 from gateway.fhir.meta import (
     with_server_elements,
     without_server_elements,

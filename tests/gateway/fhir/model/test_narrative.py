@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from selectolax.lexbor import LexborHTMLParser
 
-from client.fhir_json import Value
+from chain.exact_json import Value
 from gateway.fhir import narrative
 from gateway.fhir.narrative import DEPTH_MAX, fault, sanitize
 

@@ -3,7 +3,7 @@
 import pytest
 
 from chain.errors import InvalidMessage, Kind, Rejected
-from client.fhir_json import canonical, parse
+from chain.exact_json import canonical, parse
 from gateway.fhir.outcome import (
     ISSUES_MAX,
     FhirProblem,

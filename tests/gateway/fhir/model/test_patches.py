@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from client.fhir_json import canonical, parse
+from chain.exact_json import canonical, parse
 from gateway.fhir.outcome import FhirProblem
 from gateway.fhir.patches import OPERATIONS_MAX, patched
 from tests.gateway.fhir.model.minimal import fhirpath

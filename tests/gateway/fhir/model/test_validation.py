@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import Value, canonical, parse
+from chain.exact_json import Value, canonical, parse
 from gateway.fhir.definitions import resource_definition
 from gateway.fhir.outcome import ISSUES_MAX
 from gateway.fhir.validation import DEPTH_MAX, ELEMENTS_MAX, validate

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
-from client.fhir_json import Number, Value, parse
+from chain.exact_json import Number, Value, parse
 from tests.gateway.fhir.model.minimal import MINIMAL, faults, model_of, resource
 
 

@@ -4,7 +4,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from client.fhir_json import parse
+from chain.exact_json import parse
 from gateway.fhir.current import is_current
 from gateway.repository.summary.text import dosage_lines
 

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS, SENSOR_ALERTS
 from ledger.supply.quality import conditions
+from supply.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS, SENSOR_ALERTS
 from tests.ledger.supply.harness import SupplyHarness
 
 

@@ -19,9 +19,9 @@ from node.api.goods.examination import Examined
 from node.api.goods.labels import Scanning
 from node.api.goods.refusals import code_finding
 from node.api.routes.verdict import next_step
-from supply_view.answers.findings import outcome_of
-from supply_view.captures import Capture, capture_facts
-from supply_view.facts import BlockFacts
+from supply.view.answers.findings import outcome_of
+from supply.view.captures import Capture, capture_facts
+from supply.view.facts import BlockFacts
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import TAG, lot, pack, quantities
 from tests.ledger.supply.quality_harness import quarantine, quarantine_lift, recall, suspect_report

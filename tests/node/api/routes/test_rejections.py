@@ -5,7 +5,7 @@ import pytest
 from chain.block import Result
 from node.api.alerts.rejections import UNANNOUNCED, rejection_in
 from tests.ledger.supply.harness import TAG, groups, pack
-from tests.supply_view.telling import BAG, action_of
+from tests.supply.view.telling import BAG, action_of
 
 DOSE = {"step": "dispensing", "tag": TAG}
 RECEIPT = {"step": "receiving"}

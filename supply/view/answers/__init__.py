@@ -1,0 +1,1 @@
+"""What users ask the view. Each query reads one `supply.view.snapshot.Snapshot`."""
