@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 from collections.abc import Iterable
+from graphlib import TopologicalSorter
 from typing import Any, get_args
 
 import pytest
@@ -65,6 +66,16 @@ def test_no_text_is_ever_read_as_markup() -> None:
         re.findall(r"(?i)innerHTML|outerHTML|insertAdjacentHTML|srcdoc|document\.write", SOURCE)
         == []
     )
+
+
+def test_no_module_imports_itself_through_others() -> None:
+    imports = {}
+    for path in STATIC.rglob("*.js"):
+        if VENDOR not in path.relative_to(STATIC).parts:
+            code = re.sub(r"(?s)/\*\*.*?\*/", "", path.read_text("utf-8"))
+            names = re.findall(r'(?:from |import\()"(\.[^"]+)"', code)
+            imports[path] = {(path.parent / name).resolve() for name in names}
+    assert len(list(TopologicalSorter(imports).static_order())) >= len(imports) > 100
 
 
 def test_the_import_map_has_every_module_that_a_library_imports() -> None:

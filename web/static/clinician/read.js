@@ -16,7 +16,7 @@ import { Ask } from "./ask.js";
 import { SEXES, inWords, leading } from "./person.js";
 import { RecordWarnings, namedIn } from "./warnings.js";
 /** @import {Session} from "../lib/session.js" */
-/** @import {FileProps} from "../record/files.js" */
+/** @import {FileProps} from "../record/attachments.js" */
 /** @import {Item} from "../record/summary.js" */
 /** @import {Found, PatientProps} from "./patients.js" */
 

@@ -1,6 +1,5 @@
 /** Brings back what the user has entered, if a reload or a failure removes a form from its page. */
 
-import { tab } from "./ui.js";
 import { unfinished } from "./unfinished.js";
 /** @import {Session} from "./session.js" */
 
@@ -15,11 +14,11 @@ const nameOf = (control) => `${control.name} ${control.labels?.[0]?.textContent}
 /** @param {HTMLInputElement} control */
 const propertyOf = (control) => (/checkbox|radio/.test(control.type) ? "checked" : "value");
 
-/** @param {Session} session @param {HTMLFormElement} form */
-export async function keepDraft(session, form) {
+/** @param {Session} session @param {string | undefined} patient @param {HTMLFormElement} form */
+export async function keepDraft(session, patient, form) {
   const title = form.closest("article, li, section, main")?.querySelector("h1, h2, h3, p");
   const blank = controlsOf(form).map((control) => [nameOf(control), control.defaultValue]);
-  const id = JSON.stringify([location.hash, tab.patient, title?.textContent, blank]);
+  const id = JSON.stringify([location.hash, patient, title?.textContent, blank]);
   form.dataset.draft = id;
   /** @param {unknown} [draft] */
   async function keep(draft) {

@@ -31,7 +31,7 @@ import { t } from "./i18n.js";
  * @property {import("../record/values.js").Person} person
  * @property {(resource: any, link: any) => any} follow Returns the target of a Reference in
  *   `resource`, or of the one at a path.
- * @property {import("../record/files.js").FileProps["read"]} [read] Finds a file in the record.
+ * @property {import("../record/attachments.js").FileProps["read"]} [read] Finds a file in the record.
  * @property {boolean} [isFlat] Whether everything is laid out in full, for printing.
  * @property {Map<any, string>} [authors] The author of each resource.
  * @property {Map<any, {report: string, position: number}>} [places] Where each result is listed.

@@ -223,7 +223,10 @@ export function Form({ submit, action, kind, cancel, children }) {
     const element = form.current;
     // The account's forms hold secrets.
     if (!session || location.hash.startsWith("#/account")) return;
-    import("./drafts.js").then(({ keepDraft }) => keepDraft(session, element), console.warn);
+    import("./drafts.js").then(
+      ({ keepDraft }) => keepDraft(session, tab.patient, element),
+      console.warn,
+    );
   }, []);
 
   function discard() {

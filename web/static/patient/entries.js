@@ -6,8 +6,9 @@ import { unreachable } from "../lib/problems.js";
 import { RecordReader, emergencySummary, restrictedCategory } from "../lib/records.js";
 import { t } from "../lib/i18n.js";
 import { hideDisplays } from "./displays.js";
-import { Patient } from "./patient.js";
+
 /** @import {Label} from "../lib/content.js" */
+/** @import {Patient} from "./patient.js" */
 /** @import {Listed} from "../lib/records.js" */
 
 /** @typedef {Listed & {label: Label, reference?: string, resource?: any, error?: unknown}} Entry `error` is set if it is unreadable. */
@@ -119,12 +120,12 @@ export async function summaryOf(patient) {
 
 /**
  * Caches the entry list, its keys and the emergency card for offline use.
- * @param {Patient} patient
+ * @param {Patient} shown
  */
-export async function keepForOffline({ session, id }) {
-  const patient = new Patient(session, id);
+export async function keepForOffline(shown) {
+  const patient = shown.bareCopy();
   await patient.loadLinks();
-  await entriesOf(patient, (each) => each.id.startsWith(id));
+  await entriesOf(patient, (each) => each.id.startsWith(patient.id));
   const summary = await summaryOf(patient);
   await Promise.allSettled(summary.map((entry) => openEntry(patient, entry)));
 }

@@ -29,6 +29,11 @@ export class Patient {
     this.appointment = appointment;
   }
 
+  /** Returns the same patient without an appointment, and with nothing loaded yet. */
+  bareCopy() {
+    return new Patient(this.session, this.id);
+  }
+
   /** The categories to which a proxy is limited. An empty list means all. @returns {string[]} */
   get categories() {
     return this.appointment?.categories ?? [];

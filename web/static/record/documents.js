@@ -10,11 +10,11 @@ import { Problem } from "../lib/problems.js";
 import { Button, Details, Loaded, download, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { wordsOf } from "./elements.js";
-import { BINARY, filesOf } from "./files.js";
+import { BINARY, filesOf } from "./attachments.js";
 import { inOrder, text } from "./values.js";
 /** @import {Bytes} from "../lib/bytes.js" */
 /** @import {RecordContext} from "../lib/fhir.js" */
-/** @import {FileProps} from "./files.js" */
+/** @import {FileProps} from "./attachments.js" */
 /** @import {Item} from "./summary.js" */
 
 /** Any other type is saved as `.bin`, so that a double click does not run it. */

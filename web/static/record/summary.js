@@ -22,7 +22,7 @@ import { all, dayOf, text, texts } from "./values.js";
  * @property {boolean} [isWhole] Whether the user's access covers the whole record.
  * @property {string[]} [uncheckedAt] The hospitals at which a message about it awaits a check.
  * @property {boolean} [isFlat] Lists every entry once and in full, for printing.
- * @property {import("./files.js").FileProps["read"]} [read] Returns the resource of any item.
+ * @property {import("./attachments.js").FileProps["read"]} [read] Returns the resource of any item.
  */
 
 const SHOWN_MORE = 50;

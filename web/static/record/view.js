@@ -6,7 +6,7 @@ import { unreachable } from "../lib/problems.js";
 import { Details, Field, Loaded, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { wordsOf } from "./elements.js";
-import { BINARY, filesOf } from "./files.js";
+import { BINARY, filesOf } from "./attachments.js";
 import { Results, isResult } from "./results.js";
 import { Entries, Fold, Paged, Summary, applies, byReport } from "./summary.js";
 import { dayOf, joined, plain, text } from "./values.js";
