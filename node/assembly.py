@@ -21,8 +21,9 @@ from ledger.queries import validators as validators_of
 from node.blocks.active_parameters import ActiveParameters
 from node.blocks.engine import Certified, Engine
 from node.blocks.overrides import latest
-from node.member import MemberNode, Parts
+from node.member import MemberNode
 from node.operator.errors import ValidatorKeepsAll
+from node.parts import Parts
 from node.validators.lost_quorum import Survivor
 from node.validators.sets import check_store
 from storage.protocols import Store

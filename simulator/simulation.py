@@ -25,6 +25,7 @@ from chain.peers import REPLICAS_MAX, node_name
 from consensus.messages import Packet, ViewChange
 from node.backend import Committed as Place
 from node.health.metrics import Metrics
+from node.housekeeping import run_housekeeping
 from node.operator.errors import OperatorError, UpgradeRequired
 from p2p.versions import SoftwareVersion
 from simulator.administrators import Administrators
@@ -214,7 +215,7 @@ class Simulation(Cluster):
         adversary = self._adversaries.get(machine.name)
         if adversary is not None:
             process.endpoint.rewrite = adversary.outgoing
-        for work in (process.node.run(), process.node.run_housekeeping()):
+        for work in (process.node.run(), run_housekeeping(process.node)):
             task = self.loop.create_task(work, name=machine.name, context=process.context)
             process.tasks.append(task)
             task.add_done_callback(partial(self._task_done, machine, process))

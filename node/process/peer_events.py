@@ -7,6 +7,7 @@ from typing import Final
 from chain.errors import InvalidMessage
 from node.containment import message_failed
 from node.member import MemberNode
+from node.peer_messages import connected_to, disconnected_from, dispatch_frame
 from p2p.mesh import Channel
 
 _LOG: Final = logging.getLogger("medlock.peers")
@@ -23,7 +24,7 @@ class PeerEvents:
         """Dispatches a frame. An unexpected error fails only this message, except on the consensus
         channel, where it propagates because a replica in an unknown state must not vote."""
         try:
-            return self.node.frame(member, channel, kind, payload)
+            return dispatch_frame(self.node, member, channel, kind, payload)
         except InvalidMessage:
             raise
         except Exception as error:
@@ -35,9 +36,9 @@ class PeerEvents:
     def connected(self, member: str, channel: Channel) -> None:
         if channel is Channel.CONSENSUS:
             _LOG.info("connected to peer %s", member)
-        self.node.connected_to(member, channel)
+        connected_to(self.node, member, channel)
 
     def disconnected(self, member: str, channel: Channel) -> None:
         if channel is Channel.CONSENSUS:
             _LOG.info("lost peer %s", member)
-        self.node.disconnected_from(member, channel)
+        disconnected_from(self.node, member, channel)

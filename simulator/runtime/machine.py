@@ -27,10 +27,11 @@ from ledger.schema.identity import VALIDATOR_SET
 from node.assembly import assemble, begin_chain
 from node.blocks.mempool import Mempool, MempoolLimits
 from node.health.metrics import Metrics
-from node.member import MemberNode, Parts
+from node.member import MemberNode
 from node.node_backend import NodeBackend
 from node.operator.directory import check_extends
 from node.operator.software import installed_software
+from node.parts import Parts
 from node.process.peer_events import PeerEvents
 from node.supply.memory_host import MemoryHost
 from simulator.runtime.clocks import InlineWorkers, MachineClock

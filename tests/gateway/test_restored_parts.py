@@ -34,11 +34,11 @@ from node.blocks.references import catch_up_attachments, follow_block
 from node.clock import SystemClock
 from node.daemon import _open_attachments, _open_store
 from node.health.metrics import Metrics
-from node.member import Parts
 from node.node_backend import NodeBackend
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import AttachmentsOfOtherHistory
+from node.parts import Parts
 from node.process.peer_events import PeerEvents
 from node.workers import ThreadWorkers
 from storage.attachments import AttachmentStore

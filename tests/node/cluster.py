@@ -21,8 +21,9 @@ from node.blocks.mempool import Mempool, MempoolLimits
 from node.blocks.objects import ObjectMover
 from node.clock import SystemClock
 from node.health.metrics import Metrics
-from node.member import MemberNode, Parts
+from node.member import MemberNode
 from node.node_backend import NodeBackend
+from node.parts import Parts
 from node.process.peer_events import PeerEvents
 from node.workers import ThreadWorkers
 from p2p.mesh import Channel, PeerAddress, PeerView

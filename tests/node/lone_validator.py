@@ -18,6 +18,7 @@ from ledger.schema.record import CategoryOpen
 from node.blocks.execution import Executed
 from node.blocks.mempool import Entry
 from node.clock import next_block_ms
+from node.peer_messages import dispatch_frame
 from p2p.mesh import Channel
 from p2p.wire import BlockRange, CertifiedBlock, TransactionBatch, TransactionItem, encode
 from simulator.checks.observers import Observer
@@ -93,7 +94,7 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
     def pool(self, raw: bytes) -> Entry:
         """Gossips `raw` to the node and returns its mempool entry."""
         batch = TransactionBatch((TransactionItem(raw, ()),))
-        self.node.frame(OTHERS[1], Channel.BULK, *encode(batch))
+        dispatch_frame(self.node, OTHERS[1], Channel.BULK, *encode(batch))
         self.settle()
         entry = self.node.parts.mempool.find(raw)
         assert entry is not None
@@ -122,7 +123,7 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
         """Delivers a block and a certificate to the node as an unsolicited message from
         `source`."""
         decided = CertifiedBlock(BLOCK.encode(block), CERTIFICATE.encode(certificate))
-        self.node.frame(source, Channel.BULK, *encode(BlockRange(0, (decided,))))
+        dispatch_frame(self.node, source, Channel.BULK, *encode(BlockRange(0, (decided,))))
 
     def decide(self, block: Block) -> None:
         """Makes the node commit `block` as decided by the others."""

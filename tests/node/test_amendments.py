@@ -23,6 +23,7 @@ from node.blocks.active_parameters import ActiveParameters
 from node.node_backend import NodeBackend
 from node.operator.errors import OperatorError
 from node.operator.software import warnings_of
+from node.peer_messages import dispatch_frame
 from p2p.mesh import Channel, PeerView
 from p2p.versions import SoftwareVersion, common_version
 from p2p.wire import TransactionBatch, TransactionItem, encode
@@ -69,7 +70,9 @@ class Voted(LoneValidator):
 
     def gossiped(self, raw: bytes) -> bool:
         """Gossips a transaction to the node and returns whether it was admitted."""
-        self.node.frame("b", Channel.BULK, *encode(TransactionBatch((TransactionItem(raw, ()),))))
+        dispatch_frame(
+            self.node, "b", Channel.BULK, *encode(TransactionBatch((TransactionItem(raw, ()),)))
+        )
         self.settle()
         return self.node.parts.mempool.find(raw) is not None
 

@@ -626,7 +626,7 @@ async def test_a_silent_store_delays_neither_votes_nor_commits(
     tmp_path: Path, relay: Relay, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("storage.objects.TIMEOUT_S", 10 * TIMEOUT_S)
-    monkeypatch.setattr("node.member.SERVERS", 1)
+    monkeypatch.setattr("node.network.serving.SERVERS", 1)
     monkeypatch.setattr("node.blocks.objects.CHECK_ROUNDS", 1 << 30)
     old, new = random_bytes(LARGE_BYTES_MIN), random_bytes(LARGE_BYTES_MIN)
     *holders, late = NAMES

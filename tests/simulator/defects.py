@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from typing import Final
 
+from node.peer_messages import dispatch_frame
 from p2p.mesh import Channel
 from p2p.wire import TransactionBatch, TransactionItem, encode
 from simulator.checks.invariants import INVARIANTS, NoDefects
@@ -18,4 +19,6 @@ def gossip(simulation: Simulation, *raws: bytes, to: Iterable[str] = "abcd") -> 
     for name in to:
         process = simulation.machines[name].process
         assert process is not None
-        process.context.run(process.node.frame, "c" if name == "d" else "d", Channel.BULK, *frame)
+        process.context.run(
+            dispatch_frame, process.node, "c" if name == "d" else "d", Channel.BULK, *frame
+        )

@@ -9,7 +9,8 @@ import pytest
 
 from chain.transaction import Transaction
 from node.backend import Busy
-from node.member import Parts
+from node.parts import Parts
+from node.peer_messages import dispatch_frame
 from p2p.wire import AttachmentChunk, AttachmentPart, AttachmentRequest, Kind, decode, encode
 from simulator.runtime.machine import NodeProcess
 from simulator.runtime.network import Frame
@@ -125,7 +126,11 @@ def test_validator_that_keeps_sending_wrong_bytes_does_not_hold_up_a_download(
         chunk = AttachmentChunk(request.request, (AttachmentPart(1 << 30, bytes(request.length)),))
         arguments = (frame.target, frame.channel, *encode(chunk))
         simulation.loop.call_later(
-            0.6 if request.offset else 0, observer.node.frame, *arguments, context=observer.context
+            0.6 if request.offset else 0,
+            dispatch_frame,
+            observer.node,
+            *arguments,
+            context=observer.context,
         )
         return True
 

@@ -31,6 +31,7 @@ from ledger.ids import member_owned, organization_owner
 from ledger.schema.consortium import StorageDeclare
 from ledger.schema.record import CategoryOpen
 from limits.usage import Producer
+from node import housekeeping
 from p2p.mesh import Channel
 from p2p.wire import (
     ANNOUNCED_IDS_MAX,
@@ -257,7 +258,7 @@ class MissingAttachments(ManyPrincipals):
 
 LOWER = {
     "packets": {"node.blocks.engine.PACKET_BYTES_MEMBER_MAX": 240_000},
-    "requests": {"node.member.REQUESTS_MEMBER_MAX": 1},
+    "requests": {"node.network.serving.REQUESTS_MEMBER_MAX": 1},
     "arriving transactions": {"node.network.gossip.INBOX_MEMBER_BYTES_MAX": 8_000},
     "wanted attachments": {"node.network.replication.WANTED_OWNER_MAX": 400},
     "watched transactions": {
@@ -358,7 +359,7 @@ KEPT = {"evidence", "kept evidence"}
 def test_entries_left_by_a_member_expire(table: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in LOWER.get(table, {}).items():
         monkeypatch.setattr(name, value)
-    monkeypatch.setattr("node.member.PENDING_ATTACHMENT_MS_MAX", 20_000)
+    monkeypatch.setattr("node.housekeeping.PENDING_ATTACHMENT_MS_MAX", 20_000)
     monkeypatch.setattr("node.network.source.HOLDING_S", 20)
     monkeypatch.setattr("node.validators.evidence_pool.EARLY_S_MAX", 20)
     monkeypatch.setattr(ManyPrincipals, "valid_ms", 10_000)
@@ -375,7 +376,7 @@ def test_entries_left_by_a_member_expire(table: str, monkeypatch: pytest.MonkeyP
 def test_uploads_expire_on_a_node_that_left_view_0_of_an_idle_chain(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("node.member.PENDING_ATTACHMENT_MS_MAX", 20_000)
+    monkeypatch.setattr("node.housekeeping.PENDING_ATTACHMENT_MS_MAX", 20_000)
     with Simulation(seed=1) as simulation:
         simulation.start()
         simulation.advance(2)
@@ -394,7 +395,7 @@ def test_uploads_expire_on_a_node_that_left_view_0_of_an_idle_chain(
 
 def test_node_in_view_0_requests_no_block_for_its_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
     """A request would use up the few that its peers grant, which it needs if it ever abstains."""
-    monkeypatch.setattr("node.member.PENDING_ATTACHMENT_MS_MAX", -1_000)
+    monkeypatch.setattr("node.housekeeping.PENDING_ATTACHMENT_MS_MAX", -1_000)
     with Simulation() as simulation:
         simulation.start()
         process = simulation.machines["d"].process
@@ -407,7 +408,7 @@ def test_node_in_view_0_requests_no_block_for_its_uploads(monkeypatch: pytest.Mo
         simulation.until(lambda: node.engine.replica.phase == "prepared")
         node.parts.attachments.put(hashlib.sha256(b"unused").digest(), b"unused")
         monkeypatch.setattr(node.engine.replica, "request_block", request := Mock())
-        sweep = simulation.loop.create_task(node._expire_attachments())
+        sweep = simulation.loop.create_task(housekeeping._expire_attachments(node))
         simulation.until(sweep.done)
         sweep.result()
         request.assert_not_called()

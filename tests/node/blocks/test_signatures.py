@@ -56,6 +56,7 @@ from ledger.schema.consortium import (
     ProposalVote,
 )
 from node.blocks.authentication import check_prepared, checks
+from node.peer_messages import dispatch_frame
 from p2p import wire
 from p2p.mesh import Channel
 from simulator.consortium import administrator_id, node_entry
@@ -218,7 +219,7 @@ class Peers:
         found = Evidence(*(SignedVote("b", each, self.sign("b", each)) for each in votes))
         share = wire.EvidenceShare((EVIDENCE.encode(found),))
         with suppress(InvalidMessage):
-            self.one.node.frame("a", Channel.BULK, *wire.encode(share))
+            dispatch_frame(self.one.node, "a", Channel.BULK, *wire.encode(share))
         return found
 
     def transaction(self) -> tuple[Record, ...]:
@@ -253,7 +254,7 @@ class Peers:
         approvals = (Approval(b"b".ljust(16, b"."), approver.public, signature),)
         signed = sign_transaction(transaction, self.key("a", b"a"), self.genesis_hash, approvals)
         batch = wire.TransactionBatch((wire.TransactionItem(SIGNED.encode(signed), ()),))
-        self.one.node.frame("a", Channel.BULK, *wire.encode(batch))
+        dispatch_frame(self.one.node, "a", Channel.BULK, *wire.encode(batch))
         return signed, transaction, *actions
 
 

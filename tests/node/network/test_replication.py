@@ -14,6 +14,7 @@ from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Entry
 from node.network import replication, sync
 from node.network.source import PROBE_BYTES
+from node.peer_messages import dispatch_frame
 from p2p.mesh import Channel
 from p2p.wire import AttachmentHave, AttachmentOffer, AttachmentRequest, encode
 from storage.attachments import AttachmentStore, AttachmentWriter
@@ -135,11 +136,11 @@ async def test_offer_with_a_wrong_or_excessive_size_is_not_stored(
         node = four.nodes["wholesaler"].node
         most = node.parameters.attachment_bytes_max
         for size in (0, len(LARGE) - 1, most + 1):
-            node.frame("hospital-a", Channel.BULK, *encode(AttachmentOffer(digest, size)))
+            dispatch_frame(node, "hospital-a", Channel.BULK, *encode(AttachmentOffer(digest, size)))
         await async_until(lambda: not node.replication._peers["hospital-a"].offers)
         honest = hash_of(b"honest")
         store(four, "hospital-a").put(honest, b"honest")
-        node.frame("hospital-a", Channel.BULK, *encode(AttachmentOffer(honest, 6)))
+        dispatch_frame(node, "hospital-a", Channel.BULK, *encode(AttachmentOffer(honest, 6)))
         await async_until(lambda: node.parts.attachments.has(honest))
         assert not node.parts.attachments.has(digest)
 
@@ -198,9 +199,9 @@ async def test_offers_of_one_peer_are_limited(
 
         for number in range(100):
             offer = AttachmentOffer(number.to_bytes(32, "big"), 1)
-            node.frame("hospital-a", Channel.BULK, *encode(offer))
+            dispatch_frame(node, "hospital-a", Channel.BULK, *encode(offer))
         assert offers() == 3
-        node.frame("hospital-b", Channel.BULK, *encode(AttachmentOffer(bytes(32), 1)))
+        dispatch_frame(node, "hospital-b", Channel.BULK, *encode(AttachmentOffer(bytes(32), 1)))
         assert offers() == 4, "another peer's offer must still be queued"
 
 

@@ -20,7 +20,8 @@ from consensus.replica import Replica
 from consensus.tip import Tip
 from node.blocks.engine import Engine
 from node.blocks.execution import Executor
-from node.member import PENDING_ATTACHMENT_MS_MAX, MemberNode
+from node.housekeeping import PENDING_ATTACHMENT_MS_MAX
+from node.member import MemberNode
 from node.readiness import Health
 from simulator.cluster import Violation
 from simulator.simulation import NotReached
@@ -318,4 +319,4 @@ def expires_by_the_clock_alone(patch: pytest.MonkeyPatch) -> None:
         before_ms = node.parts.clock.wall_ms() - PENDING_ATTACHMENT_MS_MAX
         node.parts.attachments.expire(before_ms, ())
 
-    patch.setattr(MemberNode, "_expire_attachments", expire)
+    patch.setattr("node.housekeeping._expire_attachments", expire)

@@ -11,7 +11,7 @@ from chain.transaction import AttachmentRef
 from consensus.messages import Packet
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
-from node.member import KEPT_S_MIN, REANNOUNCE_S
+from node.housekeeping import KEPT_S_MIN, REANNOUNCE_S
 from node.network import replication
 from node.network.source import HINTS_PER_S
 from p2p.mesh import Channel

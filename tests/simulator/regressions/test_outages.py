@@ -29,8 +29,8 @@ SMALL, LARGE = 2_000, 300_000
 @pytest.fixture(autouse=True)
 def short_periods(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lets attachments and transactions expire sooner than after the usual minute."""
-    monkeypatch.setattr("node.member.ATTACHMENT_SWEEP_S", PERIOD_S)
-    monkeypatch.setattr("node.member.KEPT_S_MIN", PERIOD_S)
+    monkeypatch.setattr("node.housekeeping.ATTACHMENT_SWEEP_S", PERIOD_S)
+    monkeypatch.setattr("node.housekeeping.KEPT_S_MIN", PERIOD_S)
 
 
 def partition(simulation: ScriptedSimulation) -> None:
