@@ -44,7 +44,7 @@ from gateway.hl7v2.resources import (
 from gateway.hl7v2.statements import Histories, Outdated, filed_under
 from gateway.index.outside_names import Extent, Identifier
 from gateway.patients.known_patients import AnotherPerson
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.records.sources import SourceMessage, files_of, is_gone
 from gateway.repository.client_ids import VERSION_CONFLICT
 from gateway.repository.context import Context

@@ -12,7 +12,7 @@ from gateway.fhir.names import Resource, coding
 from gateway.hl7v2.history import without_future_time
 from gateway.hl7v2.message import Problem, Rejected
 from gateway.hl7v2.resources import Converted, apply, is_same_but_for_times, stamped
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.context import Context
 from gateway.repository.resources import with_drug_description
 

@@ -17,7 +17,7 @@ from gateway.hl7v2.message import Problem, Rejected
 from gateway.hl7v2.resources import Converted, Person, apply, is_older, stamped
 from gateway.patients.given_names import Fit, fit
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.context import Context
 from gateway.repository.store import ResourceStore
 from ledger.ids import owner_of

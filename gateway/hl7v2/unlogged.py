@@ -7,7 +7,7 @@ from functools import cache
 
 from gateway.core.contents import Sealed, ciphertexts, name_of
 from gateway.core.errors import ReadError, Retracted, Unavailable, Unreadable
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.context import Versions
 from gateway.repository.store import ResourceStore
 from ledger import queries

@@ -7,7 +7,7 @@ from chain.errors import InvalidMessage
 from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.hl7v2.resources import is_withdrawn
 from gateway.hl7v2.unlogged import read_unlogged
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.records.sources import erase_sources
 from gateway.repository.store import ResourceStore
 from ledger.actions import Action

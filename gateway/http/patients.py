@@ -190,7 +190,9 @@ def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
     None if the caller may not read one of those records. Blocking."""
     store = call.request.app[RESOURCES]
     records = [record for patient in patients for record, _ in store.persons.patients_of(patient)]
-    with store.reader.permissions_for(Requester(call.authenticated.principal, "TREAT")) as rules:
+    with store.reader.decider.permissions_for(
+        Requester(call.authenticated.principal, "TREAT")
+    ) as rules:
         decisions = map(rules.decision, records)
         return (
             records if all(decision is None or decision.permit for decision in decisions) else None

@@ -19,8 +19,8 @@ from client.errors import NotARecipient, Tampered
 from gateway.core.errors import ReadError
 from gateway.fhir.outcome import FhirProblem
 from gateway.http.app_keys import CHAIN, INHERITANCE, RESOURCES
+from gateway.records.decrypting import Opened
 from gateway.records.permissions import Requester
-from gateway.records.reading import Opened
 from gateway.repository import errors
 from gateway.repository.resources import document_reference
 from ledger.access.care_relationships import may_read_responses

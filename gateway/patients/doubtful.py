@@ -24,9 +24,10 @@ from gateway.fhir.references import relative
 from gateway.fhir.separation import resource_in
 from gateway.patients.known_patients import KnownPatients
 from gateway.patients.persons import Persons
+from gateway.records.decrypting import Opened
 from gateway.records.emergency_details import is_derived
 from gateway.records.permissions import Requester
-from gateway.records.reading import AuditedReader, Opened
+from gateway.records.reading import AuditedReader
 from gateway.records.sources import is_gone, sources_of
 from ledger import queries
 from ledger.access.task_queries import identity_changes
@@ -228,7 +229,9 @@ class Doubts:
         start = 0
         while start < len(versions):
             entries = [entry for _, entry in versions[start : start + _READ_AT_ONCE]]
-            count = await self._chain.in_thread(partial(self._reader.count_fitting, entries))
+            count = await self._chain.in_thread(
+                partial(self._reader.decider.count_fitting, entries)
+            )
             wanted = [(record, entry.version) for record, entry in versions[start : start + count]]
             start += count
             outcomes = await self._reader.versions(self._requester, wanted)

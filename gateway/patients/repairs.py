@@ -38,9 +38,10 @@ from gateway.keys.rights import IDENTITY_ACTIONS, changes_in
 from gateway.keys.vault import Vault
 from gateway.patients.known_patients import AnotherPerson
 from gateway.patients.persons import Persons
+from gateway.records.decrypting import Opened
 from gateway.records.emergency_details import copy_id, copy_of, is_derived, original_of
 from gateway.records.permissions import Requester
-from gateway.records.reading import AuditedReader, Opened
+from gateway.records.reading import AuditedReader
 from gateway.records.writing import Destination, Draft, RecordWriter
 from ledger import queries
 from ledger.access.decision import Actor
@@ -289,7 +290,7 @@ class PatientRepairs:
         waiting.sort(key=lambda record: record.versions[0].timestamp_ms)
         while waiting:
             entries = [record.versions[-1] for record in waiting[:_CHUNK_VERSIONS]]
-            count = await in_thread(partial(self._reader.count_fitting, entries))
+            count = await in_thread(partial(self._reader.decider.count_fitting, entries))
             chunk, waiting = waiting[:count], waiting[count:]
             ids = {record.id: record for record in chunk}
             last = [record.sealed()[-1] for record in chunk]

@@ -13,10 +13,10 @@ from gateway.fhir.bundles import Entry
 from gateway.fhir.outcome import Issue
 from gateway.index.inbox import NAMED_MAX
 from gateway.index.record_index_view import View
+from gateway.records.decrypting import Opened
 from gateway.records.inbox_flags import flagging_members
 from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
-from gateway.records.reading import Opened
 from gateway.repository.caller import Caller
 from gateway.repository.errors import unsettled
 from gateway.repository.omitted import OmittedRecords
@@ -125,7 +125,7 @@ class Context:
         await self.store.record_index.coverage.include(patients)
 
         def fetch() -> tuple[bytes, ...]:
-            with self.store.reader.permissions_for(self.requester) as permissions:
+            with self.store.reader.decider.permissions_for(self.requester) as permissions:
                 return self.linked(permissions, patients)
 
         return await self.in_thread(fetch) if patients else ()
@@ -158,7 +158,7 @@ class Context:
         unidentified = self.store.unidentified.patients()
 
         def linked_and_checked() -> tuple[bytes, ...]:
-            with self.store.reader.permissions_for(self.requester) as permissions:
+            with self.store.reader.decider.permissions_for(self.requester) as permissions:
                 ids = self.linked(permissions, patients)
                 if not self.is_urgent:
                     self._note_flags(permissions, ids)
@@ -220,7 +220,7 @@ class Context:
         version is not indexed. Raises `Unknown` if `owner` does not exist, `Erased` if they were
         erased, and `Denied` if the caller may read none of their records. Blocking."""
         self.watch.add([owner])
-        with self.store.reader.permissions_for(self.requester) as permissions:
+        with self.store.reader.decider.permissions_for(self.requester) as permissions:
             return self.store.record_index.inventory.missing(permissions, owner)
 
     @contextmanager
@@ -254,7 +254,7 @@ class Context:
 
     def may_read(self, record: bytes) -> bool:
         """Returns whether the caller is permitted to read the existing `record`. Blocking."""
-        with self.store.reader.permissions_for(self.requester) as permissions:
+        with self.store.reader.decider.permissions_for(self.requester) as permissions:
             if permissions.hides(record):
                 return False
             decision = permissions.decision(record)

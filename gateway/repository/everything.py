@@ -19,7 +19,7 @@ from gateway.fhir.search.parameters import parameters_of
 from gateway.fhir.search.query import PAGE
 from gateway.fhir.supported import LASTING_TYPES, SUPPORTED, known_type
 from gateway.index.search.search import Compartment
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.client_ids import parse_search
 from gateway.repository.context import Context
 from gateway.repository.errors import unknown
@@ -188,7 +188,7 @@ def _records(
         is_whole = all(map(view.permissions.covers_whole_record, owners))
         found = view.compartment(wanted, parameters.count, position)
         entries = [queries.record(view.state, record) for record in found.matches]
-        count = context.store.reader.count_fitting(entries)
+        count = context.store.reader.decider.count_fitting(entries)
         if count < len(entries):
             found = view.compartment(wanted, count, position)
         return found, is_whole

@@ -20,7 +20,7 @@ from gateway.fhir.ownership import ADMINISTRATIVE_TYPES
 from gateway.fhir.search.index import Position, Version
 from gateway.fhir.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS, DateRange
 from gateway.index.record_index import PAST_VERSIONS_MAX
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository import errors, patient_searches
 from gateway.repository.context import Context
 from gateway.repository.inputs import Inputs

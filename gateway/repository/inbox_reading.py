@@ -22,7 +22,7 @@ async def log_opening(context: Context, patients: Sequence[bytes]) -> None:
 
     def claims() -> list[AccessClaim]:
         found = []
-        with store.reader.permissions_for(requester) as permissions:
+        with store.reader.decider.permissions_for(requester) as permissions:
             for patient in patients:
                 for pseudonym in person_of(permissions.state, patient).merged(patient):
                     permissions.check_all_own(pseudonym)

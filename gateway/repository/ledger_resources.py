@@ -48,7 +48,7 @@ from gateway.fhir.search.parameters import ID
 from gateway.fhir.search.query import Query
 from gateway.index.record_index_view import View
 from gateway.index.search.search import find_among
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository import access_pages, patient_searches
 from gateway.repository.access_pages import Access
 from gateway.repository.context import Context

@@ -8,7 +8,7 @@ from typing import Final
 from gateway.core.errors import Locked, ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.outcome import Issue, incomplete
 from gateway.index.inbox import NAMED_MAX
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.errors import to_problem
 
 OTHER_AUTHORS: Final = incomplete(

@@ -15,7 +15,7 @@ from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.patches import patch_in, patched
 from gateway.fhir.planning import Lookup, lookups
 from gateway.fhir.validation import validate
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.conditions import match_entries
 from gateway.repository.context import Context
 from gateway.repository.errors import unknown

@@ -34,7 +34,7 @@ from gateway.fhir.references import conditional
 from gateway.fhir.search.operands import split, unescape
 from gateway.fhir.search.query import decode_pairs
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.records.writing import NewPatient
 from gateway.repository.context import Context
 from gateway.repository.naming import IMPORTED_ID

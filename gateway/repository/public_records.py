@@ -13,7 +13,7 @@ from gateway.core.errors import Unreadable
 from gateway.fhir.ownership import SHAREABLE_TYPES
 from gateway.fhir.search.index import INCLUDED_MAX
 from gateway.fhir.supported import DRUG_TYPES
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.context import Context
 from gateway.repository.resources import resource_of
 from gateway.repository.searchsets import Included

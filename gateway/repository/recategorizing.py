@@ -23,8 +23,8 @@ from gateway.fhir.identity import to_owner
 from gateway.fhir.meta import labeled
 from gateway.fhir.planning import Step
 from gateway.fhir.references import relative
+from gateway.records.decrypting import Opened
 from gateway.records.emergency_details import copy_of
-from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
 from gateway.repository.addenda import NOTE
 from gateway.repository.context import Context

@@ -2,7 +2,7 @@
 
 from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.names import Resource
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.client_ids import is_client_id, readable_id
 from gateway.repository.context import Context
 from gateway.repository.errors import unknown, unsettled

@@ -28,7 +28,7 @@ from gateway.fhir.meta import with_server_elements
 from gateway.fhir.names import SHARED_DRUG, Member, Party, Principal, Resource, part, source_of
 from gateway.fhir.narrative import sanitize
 from gateway.fhir.patient_links import with_links
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.store import ResourceStore
 from ledger import queries
 from ledger.access import patient_queries

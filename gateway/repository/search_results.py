@@ -28,7 +28,7 @@ from gateway.fhir.search.parameters import ID
 from gateway.fhir.search.query import Query, decode_pairs
 from gateway.index.record_index import BATCH_RECORDS_MAX, index_item
 from gateway.index.record_index_view import View
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository import patient_searches
 from gateway.repository.client_ids import parse_search
 from gateway.repository.context import Context

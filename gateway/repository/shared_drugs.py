@@ -14,7 +14,7 @@ from gateway.core.errors import Unreadable
 from gateway.fhir.identity import to_record
 from gateway.fhir.names import Resource, part
 from gateway.fhir.references import relative
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.context import Context
 from gateway.repository.resources import resource_of, with_drug_description
 from ledger import queries

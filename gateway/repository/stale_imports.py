@@ -15,7 +15,7 @@ from gateway.fhir.meta import last_updated_ms, source_time_ms, without_source_ti
 from gateway.fhir.names import SENDER_TAG
 from gateway.fhir.outcome import Issue, problem_for
 from gateway.index.outside_names import ClientId
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.context import Context
 from gateway.repository.naming import IMPORTED_ID
 from gateway.repository.resources import resource_of

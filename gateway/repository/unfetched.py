@@ -67,7 +67,7 @@ def note_opened_older(context: Context, patient: bytes, since_ms: int) -> None:
     if not since_ms:
         return
     own = context.store.chain.owner
-    with context.store.reader.permissions_for(context.requester) as permissions:
+    with context.store.reader.decider.permissions_for(context.requester) as permissions:
         for linked in person_of(permissions.state, patient).ids:
             try:
                 context.omitted.unfetched |= _has_opened_older(permissions, own, linked, since_ms)
@@ -81,7 +81,7 @@ def note_unfetched(context: Context, since_ms: int = 0) -> None:
     """Adds a warning to the response unless it can list all records of other authors that were
     written or permitted at or after `since_ms`."""
     context.watch.add_everyone()
-    with context.store.reader.permissions_for(context.requester) as permissions:
+    with context.store.reader.decider.permissions_for(context.requester) as permissions:
         context.omitted.unfetched = _may_lack_records(context, permissions, since_ms)
 
 

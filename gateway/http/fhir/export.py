@@ -21,8 +21,9 @@ from gateway.http.fhir.binaries import stream_response
 from gateway.http.fhir.context import RequestContext, check_purpose, http_date, resource_response
 from gateway.http.fhir.inputs import inputs_of
 from gateway.http.fhir.negotiation import PURPOSE_HEADER
+from gateway.records.decrypting import Opened
 from gateway.records.permissions import PAGE, Requester
-from gateway.records.reading import Listed, Opened
+from gateway.records.read_claims import Listed
 from gateway.repository.export.job import DELETED, GROUPS, is_included, run_job
 from gateway.repository.export.jobs import LIFETIME_MS, File, Job
 from gateway.repository.export.research import Pseudonymizer

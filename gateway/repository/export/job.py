@@ -15,9 +15,10 @@ from gateway.core.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.meta import is_ledgers
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.supported import SUPPORTED
+from gateway.records.decrypting import Opened
 from gateway.records.inbox_flags import flagging_members
 from gateway.records.permissions import Permissions, ReadPlan
-from gateway.records.reading import Listed, Opened
+from gateway.records.read_claims import Listed
 from gateway.repository.errors import to_problem
 from gateway.repository.export.jobs import File, Job
 from gateway.repository.export.outdated import (
@@ -130,7 +131,7 @@ class _Run:
     def _select(self) -> None:
         job, patients = self._job, set[bytes]()
         own = self._store.record_index.own_patients() if "registered" in job.groups else []
-        with self._store.reader.permissions_for(job.requester) as permissions:
+        with self._store.reader.decider.permissions_for(job.requester) as permissions:
             state = permissions.state
             self._organizations = {owner for owner, _ in OWNER.scan(state)}
             for record in own:

@@ -8,7 +8,7 @@ from typing import Final
 
 from gateway.fhir.outcome import FhirProblem, Issue
 from gateway.records.permissions import Requester
-from gateway.records.reading import Listed
+from gateway.records.read_claims import Listed
 from gateway.repository.export.research import hashed
 from ledger.ids import OWNER_BYTES, owner_of
 from node.clock import Clock

@@ -41,7 +41,7 @@ async def former_doses(context: Context, progress: Progress, tags_of: TagsOf) ->
 def may_see_doses(context: Context, ids: Sequence[bytes], patients: Sequence[bytes]) -> bool:
     """Returns whether the caller may learn of the dispensings to the person with the merged `ids`
     and the Patient records `patients`. That takes access to their medication records. Blocking."""
-    with context.store.reader.permissions_for(context.requester) as permissions:
+    with context.store.reader.decider.permissions_for(context.requester) as permissions:
         return (
             context.caller.may("rs", "MedicationDispense")
             and all(map(permissions.covers_usual_categories, ids))

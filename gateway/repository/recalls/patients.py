@@ -26,7 +26,7 @@ from gateway.database import DatabaseProblem
 from gateway.fhir.names import Resource
 from gateway.fhir.search.parameters import WITHOUT_GTIN
 from gateway.index.record_index import RecordIndex
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.context import Context
 from gateway.repository.recalls.former_numbers import TagsOf, former_doses, may_see_doses
 from gateway.repository.recalls.goods import RecalledGoods, Serials

@@ -190,7 +190,7 @@ def _readable(context: Context, criteria: Criteria, records: Sequence[bytes]) ->
     """Returns when each of `records` was last updated, if the subscriber may read it, and an
     organization wrote it about a patient whom the criteria can match. Blocking."""
     updated = {}
-    with context.store.reader.permissions_for(context.requester) as permissions:
+    with context.store.reader.decider.permissions_for(context.requester) as permissions:
         wanted = set[bytes]()
         for patient in filter(None, criteria.patients):
             wanted.update(person_of(permissions.state, patient).ids)

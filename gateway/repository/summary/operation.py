@@ -12,7 +12,7 @@ from gateway.fhir.outcome import problem
 from gateway.fhir.ownership import SHAREABLE_TYPES
 from gateway.fhir.references import references, relative
 from gateway.fhir.search.query import decode_pairs
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from gateway.repository.client_ids import parse_search
 from gateway.repository.context import Context
 from gateway.repository.errors import unknown

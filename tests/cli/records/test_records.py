@@ -368,7 +368,7 @@ def test_get_downloads_a_record_that_exceeds_the_limit_for_other_responses(
     [
         (None, "client.transport.RESPONSE_BYTES_MAX"),
         ("hospital-a-doctor", "cli.records.careplan.RESPONSE_BYTES_MAX"),
-        ("hospital-a-doctor", "gateway.records.reading.WHOLE_BYTES_MAX"),
+        ("hospital-a-doctor", "gateway.records.read_decisions.WHOLE_BYTES_MAX"),
     ],
 )
 def test_care_plan_is_shown_even_if_a_record_is_too_large_to_download(

@@ -17,7 +17,7 @@ from gateway.hl7v2.intake import Intake
 from gateway.hl7v2.message import Rejected, parse
 from gateway.hl7v2.mllp import END, START, MllpServer
 from gateway.hl7v2.unlogged import read_unlogged
-from gateway.records.reading import Opened
+from gateway.records.decrypting import Opened
 from ledger.access.decision import is_restricted
 from ledger.identity.persons import survivor
 from ledger.records.scopes import is_record_erased

@@ -25,7 +25,6 @@ from gateway.epcis.service import captures
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.mllp import END, START, MllpServer
-from gateway.records import reading
 from gateway.signin.oidc.provider import OidcSettings
 from ledger.ids import organization_owner
 from ledger.schema.identity import STAFF_KINDS, KeyRotate, LeaseDelegate, LeasedKind
@@ -376,7 +375,7 @@ async def test_block_breaks_a_download_off(
                 await site.unblock()
         return True
 
-    monkeypatch.setattr(reading, "STREAM_CHUNK_BYTES", 1)
+    monkeypatch.setattr("gateway.records.decrypting.STREAM_CHUNK_BYTES", 1)
     monkeypatch.setattr(a.gateway.chain, "is_current", blocking)
     with pytest.raises(aiohttp.ClientPayloadError):
         await a.get(file["url"], who="holder")

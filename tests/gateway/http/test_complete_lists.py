@@ -10,7 +10,6 @@ import pytest
 from client.builder import Provision
 from gateway.fhir.search.parameters import parameters_of
 from gateway.index.search import search
-from gateway.records import reading
 from gateway.records.permissions import Permissions
 from gateway.repository import everything
 from ledger.ids import new_case_id
@@ -267,7 +266,7 @@ async def test_one_patients_unavailable_records_do_not_crowd_out_anothers(
     assert entry is not None
     assert entry.content is not None
     hide(harness, monkeypatch, entry.content.ciphertext)
-    monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", chain.content_size(entry))
+    monkeypatch.setattr("gateway.records.read_decisions.WHOLE_BYTES_MAX", chain.content_size(entry))
     reply = await harness.b.get(path)
     assert is_incomplete(reply)
     assert reply.document["total"] == 1

@@ -180,7 +180,7 @@ async def test_emergency_for_the_card_is_advised_only_if_none_is_open(
 async def test_join_passes_over_records_that_are_too_large_to_be_a_patient(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in ("core.contents", "records.reading"):
+    for module in ("core.contents", "records.read_decisions"):
         monkeypatch.setattr(f"gateway.{module}.WHOLE_BYTES_MAX", 50_000)
     card, wallet = await harness.liz()
     guest = await admitted(harness)

@@ -20,7 +20,6 @@ from gateway.core.errors import (
     Unreadable,
 )
 from gateway.fhir.demographics import Demographics
-from gateway.records import reading
 from gateway.records.permissions import Group, Requester
 from gateway.records.reading import AuditedReader
 from gateway.repository.resources import resource_of
@@ -41,7 +40,7 @@ TEXT = b'{"resourceType":"Condition"}'
 
 
 def groups_of(reader: AuditedReader, requester: Requester, owner: bytes) -> tuple[Group, ...]:
-    with reader.permissions_for(requester) as permissions:
+    with reader.decider.permissions_for(requester) as permissions:
         return permissions.groups(owner)
 
 
@@ -358,7 +357,7 @@ async def test_data_period_consent_is_evaluated_per_record(harness: Harness) -> 
     assert isinstance(first, Denied)
     assert getattr(second, "content", None) == b"late"
     name = harness.name(late)
-    with harness.b.reader.permissions_for(requester) as permissions:
+    with harness.b.reader.decider.permissions_for(requester) as permissions:
         place = (name.owner, name.category, name.author)
         assert permissions.sees(*place, late)
         assert not permissions.sees(*place, early)
@@ -425,7 +424,7 @@ async def test_erased_record_cannot_be_read(harness: Harness) -> None:
     )
     assert [each.record for each in opened] == [other]
     name = harness.name(other)
-    with harness.a.reader.permissions_for(harness.a.requester()) as permissions:
+    with harness.a.reader.decider.permissions_for(harness.a.requester()) as permissions:
         assert not permissions.sees(name.owner, name.category, name.author, record)
     everything = new_case_id(harness.anna.principal, b"erase all of her", harness.anna.principal)
     assert (await harness.submit(harness.anna, ErasureRequest(everything, None, ()))).ok
@@ -520,7 +519,7 @@ async def test_content_that_contradicts_the_chain_is_unreadable(harness: Harness
 
 
 async def test_large_content_is_streamed(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reading, "STREAM_CHUNK_BYTES", 70_000)
+    monkeypatch.setattr("gateway.records.decrypting.STREAM_CHUNK_BYTES", 70_000)
     await harness.register(TEXT)
     content = bytes(range(256)) * 1_600
     builder = harness.a.chain.builder()
@@ -606,7 +605,9 @@ async def test_records_over_the_size_limit_are_not_logged(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second = await harness.register(bytes(1_000), bytes(1_000))
-    monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 3_000)  # Each is padded to 2 KiB.
+    monkeypatch.setattr(
+        "gateway.records.read_decisions.WHOLE_BYTES_MAX", 3_000
+    )  # Each is padded to 2 KiB.
     opened, refused = await harness.a.reader.outcomes(harness.a.requester(), [first, second])
     assert getattr(opened, "content", None) == bytes(1_000)
     assert isinstance(refused, TooLarge)

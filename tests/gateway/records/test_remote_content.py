@@ -69,7 +69,7 @@ async def test_size_limit_holds_if_the_size_was_understated_or_unknown(
         monkeypatch.setattr(store, absence, 1)
         monkeypatch.setattr(store, "size", lambda _: 1)
         monkeypatch.setattr(harness.b.solo, "obtain", obtain)
-        monkeypatch.setattr("gateway.records.reading.WHOLE_BYTES_MAX", 100)
+        monkeypatch.setattr("gateway.records.read_decisions.WHOLE_BYTES_MAX", 100)
         reply = await harness.b.get(f"/Observation/{created.document['id']}")
         assert b"read.too_large" in reply.body
 

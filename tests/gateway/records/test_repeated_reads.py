@@ -293,7 +293,7 @@ async def test_blocked_service_cannot_repeat_reads(harness: Harness) -> None:
 async def test_reader_who_fills_the_table_of_recent_reads_evicts_only_their_own(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gateway.records.reading.RECENT_MAX", 8)
+    monkeypatch.setattr("gateway.records.recent_reads.RECENT_MAX", 8)
     restart(harness)
     records, _ = await chart(harness)
     keys = [await harness.open_category() for _ in range(4)]

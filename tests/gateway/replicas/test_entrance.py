@@ -10,7 +10,6 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from client.wire import ASSERTION_TYPE, BEHIND_HEADER, DISCOVERY_PATH, OWN_AUDIENCE, TOKEN_PATH
 from gateway.core.siblings import SILENT_S
-from gateway.records import reading
 from tests.gateway.http.exports import allow, download, manifest
 from tests.gateway.http.harness import Hospital, observation
 from tests.gateway.replicas.conftest import Member
@@ -143,7 +142,7 @@ async def test_a_request_asks_the_validators_once_and_a_download_again(
     monkeypatch.setattr(second.solo, "confirm_current", confirm)
     assert len((await second.get(path)).resources) == 4
     assert confirm.await_count == 1
-    monkeypatch.setattr(reading, "STREAM_CHUNK_BYTES", 1)
+    monkeypatch.setattr("gateway.records.decrypting.STREAM_CHUNK_BYTES", 1)
     assert len(await download(second, files)) == 4
     assert confirm.await_count >= 1 + 4
 

@@ -16,8 +16,9 @@ from gateway.fhir import names
 from gateway.fhir.identity import access_id, consent_id, provenance_id
 from gateway.fhir.references import references
 from gateway.fhir.validation import validate
-from gateway.records import reading
+from gateway.records.decrypting import Opened
 from gateway.records.permissions import Requester
+from gateway.records.read_claims import Listed
 from gateway.repository.export import job as export_job
 from gateway.repository.export import jobs
 from ledger import queries
@@ -283,7 +284,7 @@ async def test_a_download_decides_again(
     assert [it for it in harness.accesses(ann)[logged:] if it.organization == b.member] == []
 
     # Both revoke once the first line is on its way.
-    monkeypatch.setattr(reading, "STREAM_CHUNK_BYTES", 1)
+    monkeypatch.setattr("gateway.records.decrypting.STREAM_CHUNK_BYTES", 1)
     confirm, calls = b.solo.confirm_current, iter(range(100))
 
     async def revoking() -> bool:
@@ -313,7 +314,7 @@ async def test_an_erasure_or_a_suspension_applies_to_a_finished_job(
     assert (notes(found), types(found)["Patient"]) == (["Bea at A", "Bea at B"], 1)
 
     # A file that merely ended here would look complete.
-    monkeypatch.setattr(reading, "STREAM_CHUNK_BYTES", 1)
+    monkeypatch.setattr("gateway.records.decrypting.STREAM_CHUNK_BYTES", 1)
     calls = iter(range(100))
 
     async def suspending() -> bool:
@@ -351,7 +352,7 @@ async def test_failures_are_reported_or_break_the_download_off(
     entry = queries.record(harness.solo.store.state, bytes.fromhex(last))
     assert entry is not None
     assert entry.content is not None
-    monkeypatch.setattr(reading, "STREAM_CHUNK_BYTES", 1)
+    monkeypatch.setattr("gateway.records.decrypting.STREAM_CHUNK_BYTES", 1)
     with monkeypatch.context() as patch:
         hide(harness, patch, entry.content.ciphertext)
         with pytest.raises(aiohttp.ClientPayloadError):
@@ -472,12 +473,12 @@ async def test_an_access_opens_only_what_it_logged_for_that_reader(harness: Harn
     mine = Requester(b.staff["service"].principal, "HOPERAT")
     access, entry = accesses_of(state, ann, 1)[0]
     versions = {
-        is_logged: reading.Listed(record, 1, access)
+        is_logged: Listed(record, 1, access)
         for record, each in RECORD.scan(state, ann)
         for is_logged in [author_of(record, each) == entry.contents[0].author]
     }
 
-    async def opens(requester: Requester, listed: reading.Listed) -> bool:
+    async def opens(requester: Requester, listed: Listed) -> bool:
         _, opened = await reader.reopen(requester, [listed], lambda *_: True)
         return bool(opened)
 
@@ -518,7 +519,7 @@ async def test_1000_patients_are_logged_once_each_in_bounded_memory(
         result = await reopen(*arguments)
         # Searching the whole process is slow, and what accumulates shows in a sample too.
         live = result[1].values() if len(held) % 10 else gc.get_objects()
-        held.append(sum(len(it.content) for it in live if type(it) is reading.Opened))
+        held.append(sum(len(it.content) for it in live if type(it) is Opened))
         return result
 
     gc.collect()

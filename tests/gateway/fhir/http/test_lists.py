@@ -6,7 +6,6 @@ import pytest
 
 from gateway.index import visibility
 from gateway.index.visibility import RowFilter
-from gateway.records import reading
 from gateway.repository import patient_searches
 from tests.gateway.http.harness import Harness, observation, patient, transaction
 from tests.gateway.http.sample_resources import ABOUT_LIZ
@@ -128,7 +127,7 @@ async def test_history_reports_omitted_versions(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await harness.liz()
-    monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 0)
+    monkeypatch.setattr("gateway.records.read_decisions.WHOLE_BYTES_MAX", 0)
     monkeypatch.setattr(
         visibility, "RowFilter", lambda purpose, *_: RowFilter(purpose, incomplete=True)
     )

@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 
 from gateway.fhir.demographics import NAMES_MAX, NUMBERS_MAX
-from gateway.records import reading
 from tests.gateway.fhir.http.outcomes import warnings
 from tests.gateway.http.harness import Harness, observation, transaction
 
@@ -58,7 +57,7 @@ async def test_everything_ends_a_page_at_the_byte_limit(
     await harness.grant(wallet)
     path = f"/Patient/{liz.hex()}/$everything"
     expected = sorted(each["id"] for each in (await harness.a.get(path)).resources)
-    monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 40_000)
+    monkeypatch.setattr("gateway.records.read_decisions.WHOLE_BYTES_MAX", 40_000)
     for hospital in (harness.a, harness.b):
         url: str | None = path
         found: list[str] = []

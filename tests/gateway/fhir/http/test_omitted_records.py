@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from client.wallets.wallet import recipient
 from gateway.index.record_index_follower import RecordIndexUpdater
-from gateway.records import reading
 from ledger.ids import new_record_id
 from tests.gateway.fhir.http.outcomes import warnings
 from tests.gateway.http.harness import Harness, observation
@@ -39,7 +38,7 @@ async def test_lists_the_other_records_with_a_warning(
     if fault == "too large":
         # Keep it out of the index, like a record from another hospital.
         monkeypatch.setattr(RecordIndexUpdater, "wants", lambda *_: False)
-        monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 10_000)
+        monkeypatch.setattr("gateway.records.read_decisions.WHOLE_BYTES_MAX", 10_000)
         content += b" " * 10_000
     first = min(new_record_id(pseudonym, n.to_bytes(16), key.name.author) for n in range(4_096))
     builder.put(content, wrong if fault == "another key" else key, first)

@@ -7,8 +7,8 @@ import pytest
 
 from client.builder import Provision
 from gateway.fhir.patches import JSON_PATCH
+from gateway.records.decrypting import Opened
 from gateway.records.permissions import Requester
-from gateway.records.reading import Opened
 from tests.gateway.http.harness import Harness, Reply, observation, patient
 
 
