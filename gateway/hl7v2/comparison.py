@@ -46,10 +46,11 @@ from gateway.index.outside_names import Extent, Identifier
 from gateway.patients.known_patients import AnotherPerson
 from gateway.records.decrypting import Opened
 from gateway.records.sources import SourceMessage, files_of, is_gone
+from gateway.repository.attempt import StepResult
 from gateway.repository.client_ids import VERSION_CONFLICT
 from gateway.repository.context import Context
 from gateway.repository.erased_care import ErasedCare
-from gateway.repository.transactions import StepResult, Transaction
+from gateway.repository.transactions import Transaction
 from ledger.access.decision import is_restricted
 from ledger.identity.persons import has_keys, survivor
 from ledger.ids import owner_of

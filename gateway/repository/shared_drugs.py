@@ -6,6 +6,8 @@ client changes only the reference. It has no batch, because recalls follow the r
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from chain.exact_json import Number, Value, canonical
@@ -15,8 +17,10 @@ from gateway.fhir.identity import to_record
 from gateway.fhir.names import Resource, part
 from gateway.fhir.references import relative
 from gateway.records.decrypting import Opened
+from gateway.repository.attempt import Attempt, Change
 from gateway.repository.context import Context
 from gateway.repository.resources import resource_of, with_drug_description
+from gateway.repository.unchanged import compared_by_size
 from ledger import queries
 from ledger.ids import owner_of
 from ledger.state import StateReader
@@ -34,7 +38,28 @@ _COPIED: Final = {
 _DESCRIPTION_BYTES_MAX: Final = 64 << 10
 
 
-async def with_shared_drug(
+async def describe_shared_drugs(attempt: Attempt, changes: list[Change]) -> list[Change]:
+    """Returns `changes` with a description of each shared drug that they refer to."""
+    written = {change.record: change.step.resource for change in changes}
+    state = attempt.context.store.chain.state
+    described = list(changes)
+    for index, original in enumerate(changes):
+        posted = original.step.resource
+        if not posted:
+            continue
+        resource = await _with_shared_drug(attempt.context, posted, written)
+        if resource == posted:
+            continue
+        change = replace(original, content=canonical(resource), described=resource)
+        stored = queries.record(state, change.record)
+        if stored is not None:
+            compare = partial(compared_by_size, attempt, change, stored)
+            change = await attempt.context.in_thread(compare)
+        described[index] = change
+    return described
+
+
+async def _with_shared_drug(
     context: Context, resource: Resource, written: Mapping[bytes, Resource | None]
 ) -> Resource:
     """Returns `resource` with the description of its shared Medication, if it has one that the

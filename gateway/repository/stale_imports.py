@@ -6,25 +6,91 @@ is not enough for that, because it does not say when the source last changed the
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from typing import Literal
 
 from chain.exact_json import canonical, parse
 from client.bundle import objects_at
+from gateway.core.errors import TooLarge
 from gateway.fhir.bundles import Entry
 from gateway.fhir.meta import last_updated_ms, source_time_ms, without_source_time
 from gateway.fhir.names import SENDER_TAG
 from gateway.fhir.outcome import Issue, problem_for
 from gateway.index.outside_names import ClientId
 from gateway.records.decrypting import Opened
+from gateway.repository.attempt import Attempt, Change, StepResult
 from gateway.repository.context import Context
+from gateway.repository.integrity import check_deletions
 from gateway.repository.naming import IMPORTED_ID
 from gateway.repository.resources import resource_of
+from gateway.repository.unchanged import note_unchanged
 from ledger import queries
 
 Verdict = Literal["write", "repeat", "stale", "undated"]
 
 
-def is_import(context: Context, entry: Entry) -> bool:
+async def drop_stale_imports(attempt: Attempt, changes: list[Change]) -> list[Change]:
+    """Returns `changes` without the imported ones that change nothing, or that could undo a
+    later change. The status of the latter is 304. Reading the stored versions is logged."""
+    imports = [
+        change
+        for change in changes
+        if change.version > 1 and _is_import(attempt.context, change.step.entry)
+    ]
+    if not imports:
+        return changes
+    remaining = {change.record: change for change in changes}
+    undated = []
+    has_stale = False
+    for change, stored, verdict in await _judged(attempt, imports):
+        step = change.step
+        if verdict == "undated":
+            undated.append(step.entry)
+        elif verdict == "stale" or stored is None:
+            attempt.results[step.entry.index] = StepResult(step, 304, step.id)
+            del remaining[change.record]
+            has_stale = True
+        elif verdict == "write":
+            remaining[change.record] = replace(change, may_be_unchanged=False)
+        elif change.moves:  # The repeat keeps its stored date.
+            remaining[change.record] = replace(change, content=stored.content)
+        else:
+            note_unchanged(attempt, change, stored)
+            del remaining[change.record]
+    _reject_undated(undated)
+    changes = list(remaining.values())
+    if has_stale:  # What stays may refer to what is still deleted.
+        await attempt.context.in_thread(partial(check_deletions, attempt, changes))
+    return changes
+
+
+async def _judged(
+    attempt: Attempt, imports: list[Change]
+) -> list[tuple[Change, Opened | None, Verdict]]:
+    """Returns each of `imports` with the version that it replaces, and whether it may do so.
+    A version that cannot be read stays."""
+    context = attempt.context
+    versions = [(change.record, change.version - 1) for change in imports]
+    outcomes = list(await context.read_stored(versions))
+    for index, outcome in enumerate(outcomes):
+        if isinstance(outcome, TooLarge):  # It may fit if it is read alone.
+            (outcomes[index],) = await context.read_stored([versions[index]])
+
+    def judged(change: Change, stored: object) -> tuple[Change, Opened | None, Verdict]:
+        if not isinstance(stored, Opened):
+            return change, None, "stale"
+        step = change.step
+        may_compare = (
+            context.caller.may("r", step.type) and change.record not in attempt.partly_hidden
+        )
+        verdict = _judge(context, step.entry, change.content, stored, may_compare=may_compare)
+        return change, stored, verdict
+
+    return await context.in_thread(lambda: list(map(judged, imports, outcomes, strict=True)))
+
+
+def _is_import(context: Context, entry: Entry) -> bool:
     request = entry.request
     assert request is not None, "a validated bundle entry must have a request"
     # A write with If-Match, like a patch, takes the stored version into account.
@@ -33,7 +99,7 @@ def is_import(context: Context, entry: Entry) -> bool:
     return context.caller.is_service and is_blind and has_imported_id
 
 
-def judge(
+def _judge(
     context: Context, entry: Entry, content: bytes, current: Opened, *, may_compare: bool
 ) -> Verdict:
     """Decides whether the import `entry` may replace the version `current` with `content`, which is
@@ -59,7 +125,7 @@ def judge(
     return "write" if _is_newer(context, updated_ms, current.entry.timestamp_ms) else "stale"
 
 
-def reject_undated(entries: Iterable[Entry]) -> None:
+def _reject_undated(entries: Iterable[Entry]) -> None:
     """Raises `FhirProblem` (409) with an issue for each of `entries`, if there are any."""
     text = "the import has no date, so it could undo a newer change"
     fix = "pass the export's time with --as-of, or send meta.lastUpdated or If-Match"
@@ -85,7 +151,7 @@ def check_not_deleted(
             None, (queries.record(context.store.chain.state, record) for record in records)
         )
         last = max(deletions, key=lambda deletion: deletion.timestamp_ms, default=None)
-        if last is None or not is_import(context, entry):
+        if last is None or not _is_import(context, entry):
             continue
         is_own = last.actor == context.requester.principal
         dated_ms = _date_ms(entry) if is_own else last_updated_ms(entry.resource)
@@ -94,7 +160,7 @@ def check_not_deleted(
         elif not _is_newer(context, dated_ms, last.timestamp_ms):
             where = (entry.request_expression("url"),)
             issues.append(Issue("deleted", "record.retracted", text, where, fix))
-    reject_undated(undated)
+    _reject_undated(undated)
     if (error := problem_for(410, issues)) is not None:
         raise error
 

@@ -33,10 +33,10 @@ from gateway.http.fhir.negotiation import check_conditions, version_in
 from gateway.http.fhir.read_interactions import READ_INTERACTIONS, ReadInteraction
 from gateway.http.fhir.writes import check_query, representation
 from gateway.repository import errors
+from gateway.repository.attempt import StepResult
 from gateway.repository.client_ids import is_client_id
 from gateway.repository.conditions import with_ids
 from gateway.repository.resources import FoundVersion
-from gateway.repository.transactions import StepResult
 from gateway.repository.writes import EntryWrites
 from node.api.server.response_memory import CallerLeft, NoRoom
 

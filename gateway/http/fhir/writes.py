@@ -23,9 +23,9 @@ from gateway.http.fhir.context import (
 )
 from gateway.http.fhir.negotiation import JSON_TYPES, check_conditions, if_match, if_none_exist
 from gateway.http.fhir.reads import type_and_id
+from gateway.repository.attempt import StepResult
 from gateway.repository.client_ids import is_client_id
 from gateway.repository.resolving import resolved_id
-from gateway.repository.transactions import StepResult
 from gateway.repository.writes import EntryWrites
 
 PATCH_TYPES: Final = (JSON_PATCH, MERGE_PATCH, *JSON_TYPES)

@@ -8,7 +8,7 @@ import pytest
 from gateway.fhir import planning
 from gateway.fhir.ownership import ADMINISTRATIVE_TYPES
 from gateway.fhir.supported import SUPPORTED
-from gateway.repository import transactions
+from gateway.repository import write_decisions
 from ledger.access.decision import target_of
 from ledger.ids import restricted_category
 from ledger.state import decoded
@@ -435,7 +435,7 @@ async def test_forged_record_is_not_found_as_the_ledgers(
     await write(harness, advance_directive(liz) | {"meta": {"tag": tags}})
     with monkeypatch.context() as patch:  # A member with its own software seals what it likes.
         patch.setattr(planning, "without_server_elements", lambda resource: resource)
-        patch.setattr(transactions, "is_ledgers", lambda _: False)
+        patch.setattr(write_decisions, "is_ledgers", lambda _: False)
         await write(harness, advance_directive(liz), proposed(liz) | {"status": "active"})
     for only in ("_tag:not=not-enforced", "scope=patient-privacy"):
         assert await listed(harness.b, f"{search}&{only}") == granted

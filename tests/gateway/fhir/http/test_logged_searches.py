@@ -346,8 +346,8 @@ def test_few_places_use_the_index_without_logging() -> None:
         "repository/resolving.py": 1,  # Finds the Patient of a pseudonym.
         "repository/search_results.py": 2,  # Looks up Patients.
         "repository/searchsets.py": 1,  # Finds included records, which are then read.
-        # Logs a wrong type or a record in use, and finds the Patient of a pseudonym.
-        "repository/transactions.py": 3,
+        "repository/integrity.py": 1,  # Logs a record in use.
+        "repository/targets.py": 2,  # Logs a wrong type, and finds the Patient of a pseudonym.
         "http/accesses.py": 2,  # Flags accesses for a privacy officer, without the data.
     }
 
