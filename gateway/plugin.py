@@ -19,7 +19,7 @@ from client.proxy import Proxy
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.fhir.categories import CategoryRules
 from gateway.fhir.supported import SUPPORTED
-from gateway.gateway import Gateway, GatewaySettings
+from gateway.gateway import Gateway
 from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.mllp import MllpServer
 from gateway.hl7v2.remapping import remap
@@ -27,6 +27,7 @@ from gateway.http import app_keys
 from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
 from gateway.replicas.settings import hash_settings
 from gateway.repository.recalls.patients import recall_alerts, sales_gaps
+from gateway.settings import GatewaySettings
 from gateway.signin.oidc.provider import OidcSettings
 from node.api.server.calls import Call
 from node.api.server.dispatch import API

@@ -31,8 +31,9 @@ from client.cosigning import (
 from client.crypto.sealing import new_private_key
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
-from gateway.gateway import Gateway, GatewaySettings
+from gateway.gateway import Gateway
 from gateway.plugin import extension_of
+from gateway.settings import GatewaySettings
 from ledger.actions import Action
 from ledger.prepare import prepare
 from node.api.server.app import make_app

@@ -36,7 +36,7 @@ class Damaged(StoreProblem):
 
 def consumers_of(gateway: Gateway) -> list[BlockConsumer]:
     """Returns all block consumers of `gateway`, so that new ones are tested automatically."""
-    return [state.consumer for each in gateway._followers for state in each._states]
+    return [state.consumer for each in gateway.followers.running for state in each._states]
 
 
 async def test_each_consumer_defers_a_failed_action_and_retries_it(

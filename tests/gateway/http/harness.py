@@ -19,8 +19,9 @@ from client.transport import make_assertion
 from client.wallets.wallet import Wallet, load_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
 from gateway.epcis.service.supply import EpcisSettings
-from gateway.gateway import Gateway, GatewaySettings
+from gateway.gateway import Gateway
 from gateway.plugin import extension_of
+from gateway.settings import GatewaySettings
 from gateway.signin.oidc.provider import OidcSettings
 from ledger.actions import Action
 from ledger.schema.consent import AccessEntry, ConsentRevoke

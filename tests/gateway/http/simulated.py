@@ -11,8 +11,8 @@ import aiohttp
 from aiohttp import web
 from msgspec.structs import replace
 
-from gateway.gateway import GatewaySettings
 from gateway.plugin import extension_of
+from gateway.settings import GatewaySettings
 from node.api.server.app import make_app
 from simulator import consortium
 from simulator.simulation import Simulation

@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from gateway.epcis.service.supply import DEFAULTS
-from gateway.gateway import GatewaySettings
+from gateway.settings import GatewaySettings
 from tests.gateway.harness import Hospitals
 from tests.gateway.http import harness as harness_module
 from tests.gateway.http.harness import Harness, hospital, observation, served

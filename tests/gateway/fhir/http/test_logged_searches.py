@@ -334,7 +334,7 @@ def test_few_places_use_the_index_without_logging() -> None:
     assert found == {
         # Lists only real Binaries as the files that are erased with a document, and lets a join
         # open only Patients.
-        "gateway.py": 2,
+        "services.py": 2,
         "hl7v2/remapping.py": 1,  # Decides which records to skip when messages are mapped again.
         "http/fhir/binaries.py": 1,  # Checks the type after the read is logged.
         # Tells an app only the ID of its own patient's Patient, which it may read.

@@ -11,8 +11,8 @@ import pytest
 from client.wallets.wallet import Wallet, recipient
 from gateway.fhir.names import CATEGORY
 from gateway.fhir.search.query import Query
-from gateway.gateway import GatewaySettings
 from gateway.records.permissions import Requester
+from gateway.settings import GatewaySettings
 from ledger.access import patient_queries
 from ledger.ids import emergency_summary
 from ledger.schema.person import PatientMerge
