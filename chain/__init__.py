@@ -1,1 +1,1 @@
-"""Data formats shared by all packages. This package does no I/O and reads no clock."""
+"""The data formats that all packages share, which need no I/O or clock."""

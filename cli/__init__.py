@@ -1,1 +1,1 @@
-"""The `medlock` command line. Results go to stdout; progress and errors go to stderr."""
+"""The `medlock` command line, which prints results to stdout and all else to stderr."""

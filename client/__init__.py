@@ -1,2 +1,1 @@
-"""The client library: wallets, encryption, transaction building, the API client and
-verification."""
+"""The library with which a program holds keys, calls a node and verifies its answers."""

@@ -1,4 +1,4 @@
-"""The parts from which a node is assembled, real or simulated."""
+"""The parts from which a real or simulated node is assembled."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

@@ -1,1 +1,1 @@
-"""What goods and their events mean, independently of how they reach a node."""
+"""What goods mean, however their events reach a node."""

@@ -1,1 +1,1 @@
-"""Response types of the HTTP API, shared by the server, the OpenAPI document and the client."""
+"""The types of the HTTP API, shared by the server, the OpenAPI document and the client."""

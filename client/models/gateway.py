@@ -1,4 +1,4 @@
-"""The requests and responses of a gateway's keys, source messages and apps."""
+"""The API's types for running a gateway."""
 
 from chain.codec import Record
 from chain.types import Milliseconds, PrincipalId, RecordId

@@ -1,4 +1,4 @@
-"""The requests and responses of merges, joins and separations."""
+"""The API's types for repairing a patient's identity."""
 
 from typing import Annotated, Final
 

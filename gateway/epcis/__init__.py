@@ -1,1 +1,1 @@
-"""The EPCIS 2.0 gateway: event model, capture and query service, and HTTP interface."""
+"""The gateway's EPCIS 2.0 repository, apart from its HTTP routes."""

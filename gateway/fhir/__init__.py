@@ -1,1 +1,1 @@
-"""The FHIR R4 data model: resources, bundles and errors. It uses no I/O, storage or clock."""
+"""The rules of FHIR R4 that need no I/O, storage or clock."""

@@ -1,1 +1,1 @@
-"""Reading, writing, access logging, indexing and erasure of records in the gateway."""
+"""Logged reads, encrypted writes and erasure of records, whatever their format."""

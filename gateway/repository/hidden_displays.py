@@ -1,4 +1,4 @@
-"""Keeps the displays that the writer of an update could not see, and so could not send back."""
+"""Keeps the displays that the writer of an update could not see."""
 
 from dataclasses import replace
 from functools import partial

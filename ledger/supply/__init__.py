@@ -1,1 +1,1 @@
-"""Rules for the medical supply chain: products, items, custody, the cold chain and recalls."""
+"""Rules for products, notices, recalls and the members' decisions about goods."""

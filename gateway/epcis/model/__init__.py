@@ -1,1 +1,1 @@
-"""The EPCIS 2.0 query language, searchable fields, response documents and schedules. No I/O."""
+"""The parts of EPCIS 2.0 queries that need no I/O: their language, results and schedules."""

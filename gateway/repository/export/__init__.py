@@ -1,1 +1,1 @@
-"""Bulk export (`$export`). It stores no files, and checks consents again on each download."""
+"""Bulk export (`$export`), which stores no files and checks consents on each download."""

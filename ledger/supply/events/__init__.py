@@ -1,1 +1,1 @@
-"""The effects of EPCIS events on the ledger."""
+"""Checks the form and the rights of an EPCIS event, and records it."""

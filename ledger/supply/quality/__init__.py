@@ -1,1 +1,1 @@
-"""Recalls, quarantines, suspect reports and the cold chain."""
+"""What an event's words say about the condition of its goods."""

@@ -1,1 +1,1 @@
-"""What users ask the view. Each query reads one `supply.view.snapshot.Snapshot`."""
+"""What users ask the view, each query from one `supply.view.snapshot.Snapshot`."""

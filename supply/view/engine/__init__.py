@@ -1,1 +1,1 @@
-"""Evaluates rules over sorted facts, and keeps the result current. It knows nothing about goods."""
+"""Keeps the result of rules over sorted facts current, knowing nothing about goods."""

@@ -1,4 +1,5 @@
-"""What one fact does to the goods. These rules see facts in time order, and never a late one.
+"""What one fact does to the goods.
 
-`docs/supply-rules.md` describes them, and numbers the conventions that the comments refer to.
+These rules see facts in time order, and never a late one. `docs/supply-rules.md` describes them,
+and numbers the conventions that the comments refer to.
 """
