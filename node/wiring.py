@@ -145,10 +145,14 @@ class Components:
         self.health.warning_sources += [
             self.history.warnings,
             self.evidence_pool.warnings,
-            lambda: () if self.health.is_behind() else self.unreached(),
+            self._unreached_warnings,
             lambda: self._review_warnings(hooks.engine().tip),
             self.supply.warnings,
         ]
+
+    def _unreached_warnings(self) -> Iterator[NodeWarning]:
+        if not self.health.is_behind():
+            yield from self.unreached()
 
     def _review_warnings(self, tip: Tip) -> Iterator[NodeWarning]:
         parts = self.parts

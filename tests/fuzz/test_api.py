@@ -304,8 +304,6 @@ def test_every_operation_succeeds_for_some_role(target: Target) -> None:
             for name in ("getToken", "getTokenOfMember")
         },
         "setFaults": {"data": b'{"links":[],"lose_response":false}', "type": "application/json"},
-        "cutLinks": {"data": b'{"cut":[]}', "type": "application/json"},
-        "delayLinks": {"data": b'{"members":[],"latency_ms":0}', "type": "application/json"},
         **fhir_bodies(target),
         **epcis_bodies(),
         **person_bodies(target),

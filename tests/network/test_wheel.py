@@ -162,6 +162,15 @@ def test_every_installed_module_can_be_imported(installed: Project, wheel: Path)
     installed.run("python", "-W", "error", "-c", "from medlock import *")
 
 
+def test_a_program_may_have_modules_with_the_names_of_packages(installed: Project) -> None:
+    folder = installed.path / "program"
+    (folder / "storage").mkdir(parents=True)
+    for name in ("node.py", "supply.py", "storage/__init__.py"):
+        (folder / name).touch()
+    (folder / "client.py").write_text("from medlock import LocalNetwork, connect\n")
+    installed.run("python", str(folder / "client.py"))
+
+
 @pytest.mark.gate
 def test_the_wheel_contains_every_data_file(wheel: Path) -> None:
     """`package-data` in pyproject.toml names packages, so moving a data file can drop it."""

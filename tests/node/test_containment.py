@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from node import member as module
 from node.blocks.admission import Offered
 from node.member import MemberNode
 from node.process.peer_events import PeerEvents
@@ -44,7 +43,7 @@ async def test_failed_frame_is_counted_and_local_faults_propagate(
     async with cluster(tmp_path) as four:
         events = PeerEvents()
         events.node = node = four.nodes["hospital-a"].node
-        monkeypatch.setattr(module, "decode", broken)
+        monkeypatch.setattr("node.peer_messages.decode", broken)
         for kind in Kind:
             assert events.frame("hospital-b", Channel.BULK, kind, b"") is None
         assert failed(node) == len(Kind)

@@ -135,9 +135,6 @@ ALLOWED = {
     "advanceClock": OPERATORS,
     "getFaults": OPERATORS,
     "setFaults": OPERATORS,
-    "cutLinks": OPERATORS,
-    "delayLinks": OPERATORS,
-    "healLinks": OPERATORS,
 }
 """Written by hand on purpose, so that every change to an access rule is made twice."""
 

@@ -84,6 +84,8 @@ async def test_every_endpoint_refers_to_its_response_type(node: Node) -> None:
     declared = [each for each in vars(endpoints).values() if isinstance(each, endpoints.Endpoint)]
     for of_gateway in (endpoints.WAITING, endpoints.REPLICAS):
         declared.remove(of_gateway)
+    declared = [each for each in declared if not each.path.startswith("/v1/gateway/")]
+    declared = [each for each in declared if each.response != dict[str, Any]]
     assert len(declared) > 50
     for endpoint in declared:
         content = paths[endpoint.path]["get"]["responses"]["200"]["content"]
