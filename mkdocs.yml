@@ -38,112 +38,112 @@ nav:
       - concepts.md
       - tutorial.md
       - supply.md
-      - glossary.md
+      - reference/glossary.md
   - Operate:
       - Set up:
           - install.md
           - operating.md
           - production.md
           - replicas.md
-          - hardening.md
-          - sizing.md
-          - sign-in.md
+          - reference/hardening.md
+          - reference/sizing.md
+          - reference/sign-in.md
       - Govern:
           - governance.md
-          - membership.md
-          - checkpoints.md
-          - custodians.md
+          - reference/membership.md
+          - reference/checkpoints.md
+          - reference/custodians.md
           - upgrades.md
-          - compatibility.md
+          - reference/compatibility.md
       - Run:
           - monitoring.md
           - backups.md
           - keys.md
-          - gateway.md
-          - indexes.md
-          - object-store.md
-          - regions.md
+          - reference/gateway.md
+          - reference/indexes.md
+          - reference/object-store.md
+          - reference/regions.md
       - Recover:
           - outages.md
-          - runbooks.md
-          - clocks.md
-          - disasters.md
-          - lost-quorum.md
+          - reference/runbooks.md
+          - reference/clocks.md
+          - reference/disasters.md
+          - reference/lost-quorum.md
   - Integrate:
       - FHIR:
           - fhir.md
-          - fhir-auth.md
-          - fhir-writes.md
-          - fhir-bundles.md
-          - fhir-search.md
-          - fhir-incomplete.md
-          - fhir-documents.md
-          - fhir-ledger.md
-          - fhir-subscriptions.md
-          - fhir-import.md
-          - fhir-export.md
-          - fhir-apps.md
-          - fhir-errors.md
+          - reference/fhir-auth.md
+          - reference/fhir-writes.md
+          - reference/fhir-bundles.md
+          - reference/fhir-search.md
+          - reference/fhir-incomplete.md
+          - reference/fhir-documents.md
+          - reference/fhir-ledger.md
+          - reference/fhir-subscriptions.md
+          - reference/fhir-import.md
+          - reference/fhir-export.md
+          - reference/fhir-apps.md
+          - reference/fhir-errors.md
       - Patients and their records:
-          - fhir-patients.md
+          - reference/fhir-patients.md
           - fhir-merges.md
-          - fhir-ownership.md
-          - fhir-categories.md
-          - fhir-restricted.md
-          - fhir-erased.md
-          - finding.md
+          - reference/fhir-ownership.md
+          - reference/fhir-categories.md
+          - reference/fhir-restricted.md
+          - reference/fhir-erased.md
+          - reference/finding.md
           - transfers.md
-          - transfer-tutorial.md
-          - hospital-systems.md
+          - reference/transfer-tutorial.md
+          - reference/hospital-systems.md
           - inbox.md
       - HL7 v2:
           - hl7v2.md
-          - hl7v2-patients.md
-          - hl7v2-mapping.md
-          - hl7v2-updates.md
-          - hl7v2-results.md
-          - hl7v2-order.md
-          - hl7v2-sources.md
-          - hl7v2-errors.md
+          - reference/hl7v2-patients.md
+          - reference/hl7v2-mapping.md
+          - reference/hl7v2-updates.md
+          - reference/hl7v2-results.md
+          - reference/hl7v2-order.md
+          - reference/hl7v2-sources.md
+          - reference/hl7v2-errors.md
       - Supply chain:
           - pharmacy.md
-          - epcis.md
-          - epcis-events.md
-          - epcis-xml.md
-          - epcis-queries.md
-          - epcis-conformance.md
-          - stock.md
-          - outside-partners.md
+          - reference/epcis.md
+          - reference/epcis-events.md
+          - reference/epcis-xml.md
+          - reference/epcis-queries.md
+          - reference/epcis-conformance.md
+          - reference/stock.md
+          - reference/outside-partners.md
           - recalls.md
-          - fhir-recalls.md
+          - reference/fhir-recalls.md
       - Your own software:
           - python-api.md
-          - patient-api.md
+          - reference/patient-api.md
           - testing-on-medlock.md
-          - test-network.md
+          - reference/test-network.md
   - Use and assess:
       - The web app:
           - web-app.md
-          - web-patients.md
-          - web-record.md
-          - web-staff.md
-          - web-supply.md
-          - web-admin.md
+          - reference/web-patients.md
+          - reference/web-record.md
+          - reference/web-staff.md
+          - reference/web-supply.md
+          - reference/web-admin.md
       - Privacy:
           - privacy.md
-          - safeguards.md
-          - access-log.md
-          - metadata.md
-          - competitors.md
-          - insiders.md
+          - reference/safeguards.md
+          - reference/access-log.md
+          - reference/metadata.md
+          - reference/competitors.md
+          - reference/insiders.md
           - erasure.md
-          - compliance.md
+          - reference/compliance.md
       - security.md
-      - guarantees.md
-      - reliability.md
+      - reference/guarantees.md
+      - reference/reliability.md
       - performance.md
       - benchmarks.md
-      - comparison.md
+      - reference/comparison.md
   - Reference:
       - reference/commands.md
       - reference/settings.md
@@ -162,24 +162,24 @@ nav:
       - changelog.md
   - Internals:
       - ARCHITECTURE.md
-      - code-map.md
-      - code-terms.md
+      - internals/code-map.md
+      - internals/code-terms.md
       - contributing.md
-      - recipes.md
-      - containment.md
-      - speed.md
-      - web-development.md
+      - internals/recipes.md
+      - internals/containment.md
+      - internals/speed.md
+      - internals/web-development.md
       - Protocol and rules:
-          - consensus.md
-          - execution.md
-          - roles.md
-          - ledger.md
-          - supply-rules.md
+          - internals/consensus.md
+          - internals/execution.md
+          - internals/roles.md
+          - internals/ledger.md
+          - reference/supply-rules.md
       - Testing:
-          - simulator.md
-          - scenarios.md
-          - simulator-api.md
-          - seeded-bugs.md
-          - protocol-tests.md
-          - campaigns.md
+          - internals/simulator.md
+          - internals/scenarios.md
+          - internals/simulator-api.md
+          - internals/seeded-bugs.md
+          - internals/protocol-tests.md
+          - internals/campaigns.md
       - Decision records: adr/index.md

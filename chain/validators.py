@@ -1,8 +1,8 @@
 """The validator set, its quorum size and the rotation of the primary.
 
 Of n validators, at most f = (n-1)//3 are Byzantine. The quorum, (n+f)//2 + 1, is the smallest size
-for which any two quorums share an honest validator (rule 14 of docs/consensus.md). The PBFT paper's
-2f+1 is unsafe unless n = 3f+1.
+for which any two quorums share an honest validator (rule 14 of docs/internals/consensus.md). The
+PBFT paper's 2f+1 is unsafe unless n = 3f+1.
 """
 
 from bisect import bisect_left
@@ -123,7 +123,7 @@ class ValidatorSet:
         return members[(bisect_left(members, member) + offset) % len(members)]
 
     def primary(self, height: int, view: int, parent_proposer: str, term_blocks: int) -> str:
-        """Returns the primary for `height` and `view` (rule 15 of docs/consensus.md).
+        """Returns the primary for `height` and `view` (rule 15 of docs/internals/consensus.md).
 
         In view 0, the primary is `parent_proposer`, who proposed the previous block. The next
         validator takes over if that member has left the set. The primary also changes every

@@ -1,4 +1,4 @@
-"""Abstention after a lost vote record (rule 18 of docs/consensus.md).
+"""Abstention after a lost vote record (rule 18 of docs/internals/consensus.md).
 
 A replica without its vote record could contradict its earlier votes, so it must not vote until it
 is past every height at which it may have voted. To find that height, it collects the tips of

@@ -1,7 +1,7 @@
 """The votes received at one height. Only each validator's latest vote of each kind is kept.
 
-This module only counts; rules 4 to 9 of docs/consensus.md act on the counts. A conflicting vote in
-the same view is ignored here and detected by `consensus.evidence`.
+This module only counts; rules 4 to 9 of docs/internals/consensus.md act on the counts. A
+conflicting vote in the same view is ignored here and detected by `consensus.evidence`.
 """
 
 from typing import Final

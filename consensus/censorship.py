@@ -1,4 +1,5 @@
-"""Detects a primary that omits a transaction it could include (rule 21 of docs/consensus.md).
+"""Detects a primary that omits a transaction it could include (rule 21 of
+docs/internals/consensus.md).
 
 The node reports committed blocks and each sender's oldest valid pending transaction in each lane. A
 block *skips* such a transaction if it leaves the transaction out and either has room for it, gives

@@ -1,7 +1,7 @@
 """The effects that a replica asks the engine to perform.
 
 The engine completes each effect before it starts the next. *Persist before send* (rule 16 of
-docs/consensus.md) depends on this order.
+docs/internals/consensus.md) depends on this order.
 """
 
 from chain.block import Block

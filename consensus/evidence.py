@@ -1,4 +1,4 @@
-"""Detects equivocation (rule 26 of docs/consensus.md).
+"""Detects equivocation (rule 26 of docs/internals/consensus.md).
 
 A validator equivocates by signing two block hashes for the same height, view and message kind. This
 applies to PrePrepare, Prepare, Commit and the proposal inside a NewView, but not to Status or

@@ -208,7 +208,7 @@ certified."""
 
 def usage(state: HeightState, future: FutureVotes) -> tuple[Usage, ...]:
     """Returns how many votes and blocks are stored for this height (`state`) and for later ones
-    (`future`), with their limits (rule 27 of docs/consensus.md)."""
+    (`future`), with their limits (rule 27 of docs/internals/consensus.md)."""
     n = state.tip.validators.n
     kinds = len(DOMAINS) - 1  # Status messages are never buffered
     candidates_max = VALIDATOR_CANDIDATES_MAX * n + OWN_CANDIDATES_MAX

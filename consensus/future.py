@@ -1,4 +1,4 @@
-"""A bounded buffer of votes for later heights (rule 27 of docs/consensus.md).
+"""A bounded buffer of votes for later heights (rule 27 of docs/internals/consensus.md).
 
 If a vote arrives with a block, only the vote is kept, because the block can be a thousand times
 larger and can be fetched later. Only the block in the next primary's early proposal is kept too.

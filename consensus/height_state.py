@@ -1,7 +1,7 @@
 """A replica's state at one height: votes, blocks, proposal, view and vote record.
 
 This module stores the state and answers queries; `Replica` makes the decisions. A new instance is
-created for every height. Rule numbers refer to docs/consensus.md.
+created for every height. Rule numbers refer to docs/internals/consensus.md.
 """
 
 from collections.abc import Callable, Iterable
@@ -159,7 +159,8 @@ class HeightState:
 
     def keeps_old_proposer(self, certificate: Certificate | None, proposer: str) -> bool:
         """Returns whether `certificate` decides this height after a view change, for a block that
-        was carried over from an earlier primary, `proposer` (rule 13 of docs/consensus.md)."""
+        was carried over from an earlier primary, `proposer` (rule 13 of
+        docs/internals/consensus.md)."""
         if certificate is None or certificate.height != self.height or certificate.view == 0:
             return False
         return proposer != self.primary_of(certificate.view)

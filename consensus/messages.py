@@ -1,4 +1,4 @@
-"""The messages that replicas exchange. Rule numbers refer to docs/consensus.md.
+"""The messages that replicas exchange. Rule numbers refer to docs/internals/consensus.md.
 
 A block is sent next to the message that names it (see `Packet`), never inside it. Signatures cover
 only hashes, so signing takes constant time, and two conflicting proposals are evidence even without

@@ -1,4 +1,5 @@
-"""Detects votes signed with this node's key that its record lacks (rule 28 of docs/consensus.md).
+"""Detects votes signed with this node's key that its record lacks (rule 28 of
+docs/internals/consensus.md).
 
 Every vote is recorded before it is sent, so a missing vote means that the record is out of date or
 that another node has the key. The record keeps only the latest vote of each kind, so votes from

@@ -1,6 +1,6 @@
 """A replica's view of its peers: connections, signs of life and latest Status messages.
 
-Also rate-limits the blocks sent to a single peer (rules 10 and 11 of docs/consensus.md).
+Also rate-limits the blocks sent to a single peer (rules 10 and 11 of docs/internals/consensus.md).
 
 The last validator's votes arrive just after the decision at every height. Responding to them would
 send the block to nodes that are about to decide it themselves, so a replica responds only for

@@ -1,4 +1,4 @@
-"""Relays messages around broken links (rule 12 of docs/consensus.md).
+"""Relays messages around broken links (rule 12 of docs/internals/consensus.md).
 
 The engine reports this node's connections and those listed in peers' heartbeats, and asks where to
 forward each incoming message. A broken link then slows consensus but does not stop it.

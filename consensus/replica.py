@@ -3,7 +3,7 @@
 The same validator stays primary from one height to the next until it is replaced.
 
 Each input, such as a message or a timeout, returns a list of effects for the engine to perform.
-`deadline` says when to call `on_timeout`. Rule numbers refer to docs/consensus.md.
+`deadline` says when to call `on_timeout`. Rule numbers refer to docs/internals/consensus.md.
 
 An input only adds to the current `HeightState`. `_apply_rules` then runs the rules (vote, decide,
 follow others to a higher view, re-propose) until none applies, so the order in which messages

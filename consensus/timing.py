@@ -1,7 +1,7 @@
 """Timeouts, timers and exponential backoff.
 
 All times are seconds on the engine's monotonic clock, and none appears in a message. Rule numbers
-refer to docs/consensus.md.
+refer to docs/internals/consensus.md.
 """
 
 from dataclasses import dataclass

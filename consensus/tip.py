@@ -1,5 +1,5 @@
 """The latest decided block, and the header checks for extending it (rule 3 of
-docs/consensus.md)."""
+docs/internals/consensus.md)."""
 
 from dataclasses import dataclass
 from functools import cached_property

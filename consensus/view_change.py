@@ -1,4 +1,5 @@
-"""Determines and verifies what a new view must propose (rules 8 and 9 of docs/consensus.md).
+"""Determines and verifies what a new view must propose (rules 8 and 9 of
+docs/internals/consensus.md).
 
 The engine verifies signatures. This module checks that there are enough of them, from the right
 validators and for the right view.

@@ -1,4 +1,4 @@
-"""Selects a member's signing key by height (rule 24 of docs/consensus.md).
+"""Selects a member's signing key by height (rule 24 of docs/internals/consensus.md).
 
 The chain names the validators of each height and their keys. A member that is not a validator, or
 lacks the named key, is an observer and signs nothing. The key is chosen only here, so a member

@@ -1,7 +1,8 @@
 """The vote record: what a replica must persist before it sends a vote.
 
 The record is replaced atomically. After a restart, the replica either repeats a recorded vote byte
-for byte or stays silent (rule 17 of docs/consensus.md). Blocks are stored separately, by hash.
+for byte or stays silent (rule 17 of docs/internals/consensus.md). Blocks are stored separately, by
+hash.
 """
 
 from typing import Final

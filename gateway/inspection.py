@@ -59,7 +59,7 @@ def _local_log(folder: Path, keys: Keys) -> Part:
     key = keys.derive(PURPOSE_PREFIX + LOCAL_LOG_KEY)
     with closing(LocalLog(folder, key, UnchangedDisk())) as log:
         problem = None if log.problem is None else str(log.problem)
-    return Part("local_log", {}, problem, 'see "Repair the local log" in docs/gateway.md')
+    return Part("local_log", {}, problem, 'see "Repair the local log" in docs/reference/gateway.md')
 
 
 def _unread(name: str, reason: str) -> Part:

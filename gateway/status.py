@@ -55,7 +55,7 @@ def warnings(services: Services) -> Iterator[NodeWarning]:
         cause = "the gateway has failed to process some actions on the chain and keeps retrying"
         yield NodeWarning("gateway.failures", cause, "see gateway.failures in medlock status")
     if problem := services.local_log.problem or services.deferred.document()["problem"]:
-        fix = 'see "Repair the local log" in docs/gateway.md'
+        fix = 'see "Repair the local log" in docs/reference/gateway.md'
         yield NodeWarning("gateway.local_log", str(problem), fix)
     # Until the node has caught up, the ledger may not know a key that is newer than its tip.
     if (

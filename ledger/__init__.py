@@ -1,4 +1,4 @@
-"""The consortium's rules, as a deterministic state machine (docs/ledger.md).
+"""The consortium's rules, as a deterministic state machine (docs/internals/ledger.md).
 
 This package does no I/O and uses no clock or randomness.
 """

@@ -1,5 +1,5 @@
 """Authorization checks shared by many rules: who treats patients, reviews accesses, manages
-erasures, is a regulator or is suspended (invariant 16 of docs/ledger.md)."""
+erasures, is a regulator or is suspended (invariant 16 of docs/internals/ledger.md)."""
 
 from collections.abc import Sequence
 from typing import Final

@@ -13,7 +13,7 @@ class Senders(Flag):
     `SERVICE` admits every service, and `GATEWAY` only those on a member's card. Apps cannot send.
 
     Omit `LEASED` if the action registers or chooses a key for its sender or their organization,
-    because that key would outlast the lease (invariant 19 of docs/ledger.md).
+    because that key would outlast the lease (invariant 19 of docs/internals/ledger.md).
     """
 
     ADMINISTRATOR = auto()

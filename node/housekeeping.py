@@ -101,6 +101,6 @@ async def _expire_attachments(node: MemberNode) -> None:
     expired = await parts.api_workers.run(lambda: parts.attachments.expired(before_ms, named))
     if expired and replica.view > 0:
         # A block at this height may be prepared and must then be re-proposed, however long that
-        # takes (rule 4 of docs/consensus.md). After a restart this node may know only the
+        # takes (rule 4 of docs/internals/consensus.md). After a restart this node may know only the
         # block's hash, so any attachment could belong to it. Deciding the height ends that.
         replica.request_block()

@@ -186,7 +186,7 @@ class Health:
                 "chain.ahead",
                 "block time is ahead of this node's clock; until the clocks catch up, no consent "
                 "or emergency expires, no waiting period ends, and emergencies have no limits",
-                "check this machine's clock; if it is right, follow docs/clocks.md",
+                "check this machine's clock; if it is right, follow docs/reference/clocks.md",
             )
         if self._observed.has_lost_proposals(self._clock.monotonic_s()):
             yield NodeWarning(
@@ -205,7 +205,10 @@ class Health:
             yield NodeWarning(
                 "validator.missing_key",
                 "this validator cannot vote, because keys/node.keys lacks its consensus key",
-                'restore a newer backup, or see "Recover from a loss" in docs/membership.md',
+                (
+                    'restore a newer backup, or see "Recover from a loss" in '
+                    "docs/reference/membership.md"
+                ),
             )
 
     def quorum_warnings(self) -> Iterator[NodeWarning]:

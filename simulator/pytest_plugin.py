@@ -1,4 +1,4 @@
-"""The pytest plugin that provides `medlock_simulation`. See docs/simulator-api.md.
+"""The pytest plugin that provides `medlock_simulation`. See docs/internals/simulator-api.md.
 
 pytest loads this module in every project that has Medlock installed, so it must not import anything
 heavy or affect tests that do not use the fixture. It reads every name in a plugin, and so would

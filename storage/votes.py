@@ -1,5 +1,5 @@
 """The vote store, which makes votes durable before they are sent (rules 16 to 18 of
-docs/consensus.md). Records and blocks are opaque bytes here. Its directory contains:
+docs/internals/consensus.md). Records and blocks are opaque bytes here. Its directory contains:
 
     slot-0, slot-1     alternating snapshots: a sequence number, the vote record and its blocks
     log                the entries since the newer snapshot, stored twice: once in each half

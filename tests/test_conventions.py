@@ -17,7 +17,7 @@ TEST_IMPORT: Final = re.compile(r"^ *(?:from|import) tests\b.*\btest_", re.MULTI
 def test_nothing_tells_a_user_to_install_medlock_from_an_index() -> None:
     """Medlock is not published, so anyone could claim its name there."""
     sources = (path for each in ROOT.glob("*/__init__.py") for path in each.parent.rglob("*.py"))
-    paths = (*sources, *ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("configs/*.toml"))
+    paths = (*sources, *ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("configs/*.toml"))
     by_name = re.compile(r"pip install ['\"]?medlock(?!-)|[Ii]nstall (?:the )?['\"`]?medlock\[")
     assert [str(path) for path in paths if by_name.search(path.read_text("utf-8"))] == []
 

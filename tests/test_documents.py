@@ -22,7 +22,7 @@ _PATH: Final = re.compile(
     rf"`(?:pytest )?((?:tests|scripts|configs|{_PACKAGES})/[\w/.-]*)(?:::(\w+))?[` ]"
 )
 _LINK: Final = re.compile(r"\]\((?!https?:)([^)#]+)(?:#[^)]*)?\)")
-_CITATION: Final = re.compile(r'(?:"([A-Z][^"\n]+)" in )?docs/([\w-]+\.md)(?:#([\w-]+))?')
+_CITATION: Final = re.compile(r'(?:"([A-Z][^"\n]+)" in )?docs/([\w/-]+\.md)(?:#([\w-]+))?')
 WITHOUT_COMMAND: Final = {
     "C24": "It is a statement about the documentation.",
     "G1": "Byzantine validators exist only in the simulator.",

@@ -1,7 +1,7 @@
 """`frozen_names.txt` lists the names that signatures, stored data and other programs depend on.
 
-Check each new line against docs/glossary.md. Once a line has been released, changing or removing it
-breaks existing networks or clients. A released code that can never occur again moves to
+Check each new line against docs/reference/glossary.md. Once a line has been released, changing or
+removing it breaks existing networks or clients. A released code that can never occur again moves to
 `reserved_names.txt`, and the prefix of a dead table to `ledger/schema/retired.py`.
 """
 

@@ -2,8 +2,9 @@
 
 A tag is a keyed hash of the dispenser's own ID for the patient, encrypted as one AES block under a
 key that depends on the event's ID. No mapping is stored: after a recall, the dispenser decrypts the
-tags and looks up the hash of each patient among them (invariant 14 of docs/ledger.md). Without the
-dispenser's key, a tag reveals nothing, not even whether two tags belong to the same patient.
+tags and looks up the hash of each patient among them (invariant 14 of docs/internals/ledger.md).
+Without the dispenser's key, a tag reveals nothing, not even whether two tags belong to the same
+patient.
 """
 
 from collections.abc import Mapping, Sequence

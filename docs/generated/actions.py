@@ -12,7 +12,7 @@ SOURCE: Final = "ledger/rules.py"
 
 def page() -> Iterator[str]:
     yield "# Ledger actions"
-    yield "A transaction contains one or more actions. See [The ledger](../ledger.md)."
+    yield "A transaction contains one or more actions. See [The ledger](../internals/ledger.md)."
     for kind, rule in sorted(RULES.items(), key=lambda row: str(row[0].__struct_config__.tag)):
         weight = f"{rule.weight}{' plus a variable part' if rule.more else ''}"
         fields = ", ".join(f"`{name}`" for name in kind.__struct_fields__)

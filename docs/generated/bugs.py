@@ -13,9 +13,10 @@ SOURCE: Final = "tests/simulator/seeded_bugs/catalog.py"
 def page() -> Iterator[str]:
     yield "# List of seeded bugs"
     yield (
-        f"The tests apply these {len(BUGS)} [seeded bugs](../seeded-bugs.md). Rule numbers refer to"
-        " [the consensus protocol](../consensus.md). The last column names the"
-        " [invariant](../simulator.md#invariants) that must be violated first."
+        f"The tests apply these {len(BUGS)} [seeded bugs](../internals/seeded-bugs.md). Rule "
+        "numbers refer to"
+        " [the consensus protocol](../internals/consensus.md). The last column names the"
+        " [invariant](../internals/simulator.md#invariants) that must be violated first."
     )
     yield "## Bugs"
     bugs = ((bug.name, bug.breaks, bug.setting, f"`{bug.caught_by}`") for bug in BUGS)

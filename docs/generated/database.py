@@ -13,7 +13,7 @@ def page() -> Iterator[str]:
     yield "# Database errors"
     yield (
         "A request that needs the gateway's database can fail with 503 and one of these codes. "
-        "See [Troubleshoot database failures](../gateway.md#troubleshoot-database-failures)."
+        "See [Troubleshoot database failures](gateway.md#troubleshoot-database-failures)."
     )
     rows = (
         (f"`{code}`", f"The database {description}.", fix)

@@ -10,14 +10,14 @@ from docs.generated import ROOT
 
 SOURCE: Final = "tests/support/guarantees.py"
 NUMBERED_PAGES: Final = (
-    "guarantees.md",
-    "hardening.md",
+    "reference/guarantees.md",
+    "reference/hardening.md",
     "privacy.md",
-    "safeguards.md",
-    "access-log.md",
-    "competitors.md",
+    "reference/safeguards.md",
+    "reference/access-log.md",
+    "reference/competitors.md",
     "erasure.md",
-    "compliance.md",
+    "reference/compliance.md",
 )
 NUMBER: Final = r"\b[GLHPC][1-9]\d*\b"
 LABEL: Final = re.compile(rf"\*\*({NUMBER})\*\*")

@@ -70,8 +70,8 @@ def page() -> Iterator[str]:
     yield "# FHIR limits"
     yield (
         "The network's parameters also limit the "
-        "[size of a transaction](../fhir-bundles.md#size-a-transaction). "
-        "[Search limits](../fhir-search.md#search-limits) says what to do about large results."
+        "[size of a transaction](fhir-bundles.md#size-a-transaction). "
+        "[Search limits](fhir-search.md#search-limits) says what to do about large results."
     )
     for title, group in LIMITS.items():
         yield f"## {title}"

@@ -16,11 +16,11 @@ def page() -> Iterator[str]:
     yield (
         "The [FHIR API](../fhir.md) stores these types. Any other R4 resource can be contained in "
         "one of them, or be an entry of a document. Services can also create a "
-        "[Subscription](../fhir-subscriptions.md), which is not a record."
+        "[Subscription](fhir-subscriptions.md), which is not a record."
     )
     yield (
         f"*All* interactions are {', '.join(interactions)}, and conditional create, update, patch "
-        "and delete. The [owner](../fhir-ownership.md) of a record is one patient or the "
+        "and delete. The [owner](fhir-ownership.md) of a record is one patient or the "
         "organization."
     )
     rows = []

@@ -71,7 +71,7 @@ RESTRICTS: Final = {
 
 def page() -> Iterator[str]:
     yield "# HL7 v2 codes"
-    yield "The gateway translates these codes in its [HL7 v2 mapping](../hl7v2-mapping.md)."
+    yield "The gateway translates these codes in its [HL7 v2 mapping](hl7v2-mapping.md)."
     for title, translations in TRANSLATIONS.items():
         yield f"## {title}"
         for introduction, translation in translations.items():

@@ -20,7 +20,10 @@ def page() -> Iterator[str]:
         if isinstance(declaration, ast.AnnAssign) and isinstance(docstring, ast.Expr)
     }
     yield "# State keys"
-    yield "A key is a prefix followed by its parts. See [The state](../execution.md#the-state)."
+    yield (
+        "A key is a prefix followed by its parts. See [The "
+        "state](../internals/execution.md#the-state)."
+    )
     rows = (
         (f"`{t.prefix.decode()}`", ", ".join(part[0] for part in t.parts), descriptions[name])
         for name, t in TABLES.items()

@@ -16,9 +16,9 @@ def page() -> Iterator[str]:
     yield "# Supply chain findings"
     yield (
         "A [finding](../pharmacy.md#resolve-a-finding) says that a committed event does not add "
-        "up. If a missing event could explain it, the event [waits](../epcis.md#waiting-events). "
+        "up. If a missing event could explain it, the event [waits](epcis.md#waiting-events). "
         "Other members then see some findings as an attempt, unless the finding "
-        "[blames no one](../supply-rules.md#who-is-blamed)."
+        "[blames no one](supply-rules.md#who-is-blamed)."
     )
     yield table("Finding | Cause | Fix | Can wait | Attempt", map(_row, _names()))
 

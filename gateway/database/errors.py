@@ -5,8 +5,10 @@ from typing import Final
 from chain.errors import Kind, MedlockError
 from node.backend import Busy
 
-_REBUILD: Final = "rebuild the database from the chain (docs/gateway.md#rebuild-the-database)"
-DAMAGED_ROW_FIX: Final = 'see "Repair a damaged row" in docs/gateway.md'
+_REBUILD: Final = (
+    "rebuild the database from the chain (docs/reference/gateway.md#rebuild-the-database)"
+)
+DAMAGED_ROW_FIX: Final = 'see "Repair a damaged row" in docs/reference/gateway.md'
 PROBLEMS: Final = {
     "database.unreachable": (
         "cannot be reached or does not respond",

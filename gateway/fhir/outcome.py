@@ -67,7 +67,7 @@ Cause = Literal[
     "ended-plans",
     "left-out",
 ]
-"""Why a result may be incomplete. docs/fhir-incomplete.md explains each code."""
+"""Why a result may be incomplete. docs/reference/fhir-incomplete.md explains each code."""
 
 _CONFLICTS: Final = frozenset(
     {

@@ -2,7 +2,8 @@
 
 A record's id starts with its owner, and only that owner's category keys open it, so this is decided
 before ids are assigned. A mistake would expose a record to the wrong patient or to every member, so
-a resource with conflicting evidence is rejected. docs/fhir-ownership.md describes the rules.
+a resource with conflicting evidence is rejected. docs/reference/fhir-ownership.md describes the
+rules.
 
 The owner comes from a resource's subject. FHIR's patient compartment would also give a patient the
 resources that they performed or wrote about other people. The organizations and practitioners in

@@ -1,7 +1,7 @@
 """Finds the patient of an HL7 v2 message, and limits how it may change their Patient resource.
 
-Patients are compared by the same rules as in FHIR writes (docs/hl7v2-patients.md). Functions with a
-`store` parameter are blocking.
+Patients are compared by the same rules as in FHIR writes (docs/reference/hl7v2-patients.md).
+Functions with a `store` parameter are blocking.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,5 @@
-"""Finds the stored record that each resource of a message is about (docs/hl7v2-updates.md).
+"""Finds the stored record that each resource of a message is about
+(docs/reference/hl7v2-updates.md).
 
 A `Matcher` chooses from the index, and `is_same_fact` checks its choice against the record's
 content. When in doubt, they keep both facts or reject the message.

@@ -1,4 +1,4 @@
-"""Routes for a patient's source messages (docs/hl7v2-sources.md)."""
+"""Routes for a patient's source messages (docs/reference/hl7v2-sources.md)."""
 
 from base64 import b64encode
 from typing import Final

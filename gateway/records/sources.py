@@ -1,7 +1,8 @@
 """Encrypts, reads and erases the messages from which the gateway derived records.
 
 A message has details that no mapping has labeled, so its key is sealed to no one. The key derives
-from the organization's private key, which a successor inherits. See docs/hl7v2-sources.md.
+from the organization's private key, which a successor inherits. See
+docs/reference/hl7v2-sources.md.
 """
 
 import hmac

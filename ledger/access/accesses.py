@@ -1,4 +1,5 @@
-"""Rules for requesting, logging and disputing accesses (invariant 4 of docs/ledger.md)."""
+"""Rules for requesting, logging and disputing accesses (invariant 4 of
+docs/internals/ledger.md)."""
 
 from collections.abc import Iterator, Sequence
 from itertools import product

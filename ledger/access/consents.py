@@ -1,5 +1,5 @@
 """Rules for granting and revoking consents. Neither is retroactive (invariants 2 and 3 of
-docs/ledger.md)."""
+docs/internals/ledger.md)."""
 
 from collections.abc import Iterator
 from itertools import islice, product

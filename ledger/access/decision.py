@@ -1,4 +1,5 @@
-"""Decides whether a reader may see data for a purpose, and why (invariant 3 of docs/ledger.md).
+"""Decides whether a reader may see data for a purpose, and why (invariant 3 of
+docs/internals/ledger.md).
 
 The decision is a pure function of the state. The grounds for access are tried in this order:
 author, patient or proxy, consent, emergency. Among the active consents that apply, the most

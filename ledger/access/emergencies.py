@@ -1,5 +1,5 @@
 """Rules for break-glass access, which is committed before use, expires automatically and is
-reviewed by another organization (invariant 5 of docs/ledger.md).
+reviewed by another organization (invariant 5 of docs/internals/ledger.md).
 
 Auditors who review their own colleagues tend to approve. The patient's hospital reviews instead,
 because it wrote the summary and not every consortium has a regulator. An overdue review blocks no

@@ -1,4 +1,5 @@
-"""Rules for changing parameters and activating rules versions (invariant 15 of docs/ledger.md).
+"""Rules for changing parameters and activating rules versions (invariant 15 of
+docs/internals/ledger.md).
 
 This module must not import `ledger.governance.proposals`, which imports it. Nor may it read which
 rules versions the software supports, because that differs between nodes.

@@ -1,5 +1,5 @@
 """Ends the proposals and votes that a later decision has made obsolete, or overtaken (invariant 15
-of docs/ledger.md).
+of docs/internals/ledger.md).
 
 A passed proposal only increments a counter for the matter that it is about. An open proposal is
 overtaken if that counter has grown since its opening. The deciding vote therefore costs the same no

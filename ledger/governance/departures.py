@@ -1,5 +1,6 @@
-"""Rules for removing a member and handing its keys to a successor (invariant 20 of docs/ledger.md).
-This module must not import `ledger.governance.proposals`, which imports it.
+"""Rules for removing a member and handing its keys to a successor (invariant 20 of
+docs/internals/ledger.md). This module must not import `ledger.governance.proposals`, which imports
+it.
 
 A former member can no longer sign, so without a successor no one could grant the keys to its
 records. It hands over its private encryption keys, because its category keys number in the

@@ -1,5 +1,5 @@
 """Rules for proposals: one vote per member, a threshold and a deadline (invariants 15 and 16 of
-docs/ledger.md).
+docs/internals/ledger.md).
 
 After every vote, the votes of the current members are counted. `ledger.governance.decisions`
 determines which proposals and votes a later decision has ended.

@@ -1,6 +1,6 @@
 """Limits on how often a member can repeat an action that adds lasting work for all others.
 
-docs/execution.md gives each action's limit, or the reason why it needs none.
+docs/internals/execution.md gives each action's limit, or the reason why it needs none.
 """
 
 from typing import Final, NamedTuple

@@ -1,4 +1,4 @@
-"""The procedure for all identity changes (invariant 17 of docs/ledger.md, ADR 0040).
+"""The procedure for all identity changes (invariant 17 of docs/internals/ledger.md, ADR 0040).
 
 One person proposes first keys, a key recovery, a merge, a separation or a join, and a privacy
 officer approves. If an affected patient has keys, the change then waits until they agree or their

@@ -1,5 +1,5 @@
 """Leases: short-lived signing keys for staff who sign in through their organization's identity
-provider (invariant 19 of docs/ledger.md).
+provider (invariant 19 of docs/internals/ledger.md).
 
 An administrator chooses the kinds of staff that a service may lease keys to. The service checks
 with the provider before each lease. The ledger cannot verify that; it only ensures that leases

@@ -1,4 +1,5 @@
-"""The conditions and effects of merges, joins and separations (invariant 17 of docs/ledger.md).
+"""The conditions and effects of merges, joins and separations (invariant 17 of
+docs/internals/ledger.md).
 
 `ledger.identity.changes` decides when they happen, and `ledger.identity.links` what a link means.
 Each of them forces new category keys for the ids whose readers can change.

@@ -1,5 +1,5 @@
 """Rules for proxies, who act for a patient within the scope of an appointment (invariant 2 of
-docs/ledger.md).
+docs/internals/ledger.md).
 
 What a proxy sets up ends with that appointment. Permissions are shortened or revoked in the state,
 so everything that follows consents sees them end. Other entries keep a `Mandate` for `has_ended`.

@@ -1,4 +1,4 @@
-"""Rules for replacing an organization's encryption key (invariant 18 of docs/ledger.md).
+"""Rules for replacing an organization's encryption key (invariant 18 of docs/internals/ledger.md).
 
 The ledger cannot see who a category key is sealed to, so every author must replace their category
 keys before their next write. They must do so again after a grace period (the overlap), because

@@ -1,5 +1,5 @@
 """Rules for creating, rotating and granting category keys. A key is granted to a reader only after
-their access has been logged (invariant 4 of docs/ledger.md)."""
+their access has been logged (invariant 4 of docs/internals/ledger.md)."""
 
 from chain.errors import Rejected
 from ledger.access.accesses import basis_permits

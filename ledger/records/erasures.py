@@ -1,4 +1,4 @@
-"""Rules for approving and attesting erasures (invariant 6 of docs/ledger.md).
+"""Rules for approving and attesting erasures (invariant 6 of docs/internals/ledger.md).
 
 The chain keeps hashes forever, so members delete the attachments instead. An erasure blocks access
 to the data and writes a tombstone for each attachment. Each member then confirms the deletion.

@@ -1,4 +1,4 @@
-"""Rules for moving records after a separation (invariant 17 of docs/ledger.md). Moving a
+"""Rules for moving records after a separation (invariant 17 of docs/internals/ledger.md). Moving a
 record requires reading it, which is logged as an access by the person who proposed that change.
 
 A record's id starts with its patient's, so its author must write it again under the other id. The

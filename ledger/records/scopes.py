@@ -1,9 +1,10 @@
 """Tracks which epochs of a patient's category keys are current, and which data is erased.
 
 Revoking a consent must retire the keys of all authors at once, with a bounded number of writes
-(invariant 4 of docs/ledger.md). It therefore writes a timestamp to one state entry for the patient,
-and only keys created after that time may encrypt new records. The same entry marks erased data:
-the erasure of a category covers the keys that existed at its approval, and all that they encrypt.
+(invariant 4 of docs/internals/ledger.md). It therefore writes a timestamp to one state entry for
+the patient, and only keys created after that time may encrypt new records. The same entry marks
+erased data: the erasure of a category covers the keys that existed at its approval, and all that
+they encrypt.
 """
 
 from collections.abc import Sequence

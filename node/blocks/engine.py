@@ -1,9 +1,10 @@
 """The consensus engine: one task that feeds the replica its inputs and performs its effects.
 
 The engine takes one input, calls the replica and completes the returned effects in order before it
-takes the next. No locks are needed, and *persist before send* (rule 16 of docs/consensus.md)
-follows from the order of the effects. Validating and building blocks is slow, so it runs in side
-tasks that change nothing and report back as inputs, which may be stale by then.
+takes the next. No locks are needed, and *persist before send* (rule 16 of
+docs/internals/consensus.md) follows from the order of the effects. Validating and building blocks
+is slow, so it runs in side tasks that change nothing and report back as inputs, which may be stale
+by then.
 
 Local results take priority over packets. Packets are queued fairly, so that one peer cannot delay
 the votes of the others.

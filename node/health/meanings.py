@@ -17,12 +17,13 @@ REASONS: Final[Mapping[Code, str]] = {
     "member.former": "A vote has removed the node's organization from the consortium.",
     "store.damaged": (
         "A request has found damage in the node's store, and got a 500 response with this code. "
-        "The cause names the file. [Repair it](docs/runbooks.md#repair-a-damaged-store)."
+        "The cause names the file. [Repair it](docs/reference/runbooks.md#repair-a-damaged-store)."
     ),
     "votes.lost": "The node abstains because its vote record is lost.",
     "votes.sealed": (
         "The node does not vote, because it has signed a "
-        "[recovery statement](docs/lost-quorum.md#recover-from-a-lost-quorum) that is not "
+        "[recovery statement](docs/reference/lost-quorum.md#recover-from-a-lost-quorum) that is "
+        "not "
         "installed yet."
     ),
     "votes.unknown": (
@@ -32,7 +33,8 @@ REASONS: Final[Mapping[Code, str]] = {
     "quorum.out_of_reach": "The node is connected to too few validators.",
     "quorum.recovered": (
         "The other members have "
-        "[recovered from a lost quorum](docs/lost-quorum.md#recover-from-a-lost-quorum), and this "
+        "[recovered from a lost "
+        "quorum](docs/reference/lost-quorum.md#recover-from-a-lost-quorum), and this "
         "node lacks their statement."
     ),
     "chain.behind": "The node is catching up.",
@@ -44,7 +46,8 @@ REASONS: Final[Mapping[Code, str]] = {
         "The node has pending transactions, and nothing has been committed for 20 timeouts."
     ),
     "clock.jumped": (
-        "The validator [abstains](docs/clocks.md), because its clock has jumped forward by more "
+        "The validator [abstains](docs/reference/clocks.md), because its clock has jumped "
+        "forward by more "
         "than an hour."
     ),
     "clock.differs": (
@@ -57,7 +60,8 @@ REASONS: Final[Mapping[Code, str]] = {
         "The node has been missing attachments of committed blocks for some time."
     ),
     "gateway.database": (
-        "The gateway cannot use its [database](docs/gateway.md#troubleshoot-database-failures). "
+        "The gateway cannot use its "
+        "[database](docs/reference/gateway.md#troubleshoot-database-failures). "
         "The cause gives the database's own code."
     ),
     "gateway.foreign_key": (
@@ -67,7 +71,8 @@ REASONS: Final[Mapping[Code, str]] = {
     ),
     "gateway.behind": (
         "The gateway is indexing earlier blocks after a start or a restore, or the Patients after "
-        "an [upgrade](docs/indexes.md#while-the-index-is-rebuilt). Searches and writes get 503."
+        "an [upgrade](docs/reference/indexes.md#while-the-index-is-rebuilt). Searches and writes "
+        "get 503."
     ),
     "gateway.stalled": (
         "A block consumer is behind the tip and has not advanced for a minute, although the node "
@@ -87,25 +92,30 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     "backup.outdated": (
         "A file in `DIR/keys`, or the setting `storage.objects`, has changed since the last backup."
     ),
-    "chain.ahead": "Block time is ahead of the node's clock, so [nothing expires](docs/clocks.md).",
+    "chain.ahead": (
+        "Block time is ahead of the node's clock, so [nothing expires](docs/reference/clocks.md)."
+    ),
     "chain.other_history": (
         "A peer sent a valid certificate for another block at one of this node's heights. "
-        "[Resolve the fork](docs/disasters.md#resolve-a-fork). The warning lasts until the node "
+        "[Resolve the fork](docs/reference/disasters.md#resolve-a-fork). The warning lasts until "
+        "the node "
         "restarts."
     ),
     "checkpoint.unsaved": (
-        "The node cannot save its [checkpoint](docs/checkpoints.md) in `DIR/members.json`, and "
+        "The node cannot save its [checkpoint](docs/reference/checkpoints.md) in "
+        "`DIR/members.json`, and "
         "keeps trying."
     ),
     "disk.low": "The disk is nearly full, so the node rejects new records and supply events.",
-    "disk.scarce": "The disk is [filling up](docs/runbooks.md#free-a-full-disk).",
+    "disk.scarce": "The disk is [filling up](docs/reference/runbooks.md#free-a-full-disk).",
     "emergency.review_overdue": (
         "An emergency that this member opened or must review is overdue for review. A privacy "
         "officer finds it with `medlock emergency list`, with or without `--opened`."
     ),
     "erasure.withheld": (
         "The member attests no erasures, because they do not reach some content. That is the "
-        "content of lost blocks, or of a declared [object store](docs/object-store.md) that "
+        "content of lost blocks, or of a declared [object store](docs/reference/object-store.md) "
+        "that "
         "`storage.objects` does not name."
     ),
     "gateway.custodians": (
@@ -114,7 +124,7 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     ),
     "gateway.damaged_row": (
         "The gateway has found a row in its database that it cannot decode. "
-        "[Repair it](docs/gateway.md#repair-a-damaged-row)."
+        "[Repair it](docs/reference/gateway.md#repair-a-damaged-row)."
     ),
     "gateway.failures": "The gateway has failed to process actions on the chain, and retries them.",
     "gateway.key_shares": (
@@ -122,7 +132,7 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     ),
     "gateway.local_log": (
         "The gateway cannot commit the reads in its "
-        "[local log](docs/gateway.md#repair-the-local-log)."
+        "[local log](docs/reference/gateway.md#repair-the-local-log)."
     ),
     "gateway.old_database": (
         "The gateway uses PostgreSQL, but its former SQLite database still exists. No erasure "
@@ -135,10 +145,10 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     "gateway.service_key": "The ledger rejects the gateway's signing key.",
     "gateway.subscriptions": (
         "The receiver of an EPCIS or "
-        "[FHIR subscription](docs/fhir-subscriptions.md#when-something-fails) is failing."
+        "[FHIR subscription](docs/reference/fhir-subscriptions.md#when-something-fails) is failing."
     ),
     "gateway.superseded": (
-        "A [second gateway](docs/gateway.md#never-copy-a-gateway) writes for this "
+        "A [second gateway](docs/reference/gateway.md#never-copy-a-gateway) writes for this "
         "member, so this one has stopped writing."
     ),
     "gateway.time_zone": (
@@ -179,7 +189,8 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
         "address or listens only on one."
     ),
     "objects.failing": (
-        "The node cannot use its [object store](docs/object-store.md). It still votes, but cannot "
+        "The node cannot use its [object store](docs/reference/object-store.md). It still votes, "
+        "but cannot "
         "read moved documents or attest erasures. Or the chain does not name the store yet, so no "
         "documents move."
     ),
@@ -210,7 +221,8 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
         "voting and retries. Queries about goods are marked as behind."
     ),
     "supply.view_rebuilding": (
-        "The [supply view](docs/supply-rules.md#how-the-view-is-kept) was missing, damaged or "
+        "The [supply view](docs/reference/supply-rules.md#how-the-view-is-kept) was missing, "
+        "damaged or "
         "from other rules. Until it is rebuilt, the scanner approves nothing, and other queries "
         "about goods answer 503."
     ),

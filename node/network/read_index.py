@@ -2,7 +2,7 @@
 
 A block is committed only after a quorum has sent Commit votes for it, and any other quorum includes
 an honest one of those validators. So if a quorum reports no Commit vote above this node's tip, no
-later block was committed when the round began (rule 30 of docs/consensus.md).
+later block was committed when the round began (rule 30 of docs/internals/consensus.md).
 """
 
 import asyncio

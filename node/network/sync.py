@@ -1,8 +1,8 @@
 """Block synchronization: fetches certified blocks from peers and serves them.
 
 A peer's claimed height is never trusted. The engine verifies each certificate against the
-validators of its height and executes the block before committing it (rule 23 of docs/consensus.md).
-The next range is fetched while the previous one executes.
+validators of its height and executes the block before committing it (rule 23 of
+docs/internals/consensus.md). The next range is fetched while the previous one executes.
 
 The fastest known peer is asked first. If it is slow, the next is asked too, and the first response
 wins.
@@ -283,8 +283,8 @@ class Sync:
             self._send(member, BlockRange(0, tuple(blocks)))
 
     def on_decided(self, member: str, response: BlockRange) -> None:
-        """Handles an unsolicited decided block (rule 10 of docs/consensus.md). Blocks can be large,
-        so at most one from each peer is queued for the engine."""
+        """Handles an unsolicited decided block (rule 10 of docs/internals/consensus.md). Blocks can
+        be large, so at most one from each peer is queued for the engine."""
         waiting = self._unrequested.get(member)
         if len(response.blocks) != 1 or (waiting is not None and not waiting.is_set()):
             return

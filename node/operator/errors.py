@@ -244,7 +244,10 @@ class InvalidRegisteredKeys(OperatorError):
     number, code, kind = "E025", "client_keys.unusable", Kind.MISCONFIGURED
     cause = "invalid client key file"
     why = "DIR/clients/<principal>.jwks.json must contain a JWK Set of public P-384 or RSA keys"
-    fix = "correct the reported field or remove the file; see docs/fhir-auth.md for the format"
+    fix = (
+        "correct the reported field or remove the file; see docs/reference/fhir-auth.md for the "
+        "format"
+    )
 
 
 class ConsensusKeyNotLoaded(OperatorError):
@@ -479,7 +482,7 @@ class OtherHistory(OperatorError):
     why = "validators were restored from older copies and voted again, so the chain has forked"
     fix = (
         "keep data/ and attachments/, which may hold the only copy of acknowledged records, and "
-        "agree with the other members on one history (docs/disasters.md#resolve-a-fork)"
+        "agree with the other members on one history (docs/reference/disasters.md#resolve-a-fork)"
     )
 
 
@@ -555,7 +558,10 @@ class InvalidSimulation(OperatorError):
     number, code, kind = "E080", "simulator.cannot_run", Kind.UNAVAILABLE
     cause = "cannot run the simulation with these arguments"
     why = "the simulator rejects arguments that are unknown or have no effect"
-    fix = "see docs/simulator.md for the options, and docs/scenarios.md for the format"
+    fix = (
+        "see docs/internals/simulator.md for the options, and docs/internals/scenarios.md for "
+        "the format"
+    )
 
 
 class ChainExists(OperatorError):
@@ -724,5 +730,5 @@ def _repair(problem: StoreProblem, directory: str) -> str:
     return (
         f"keep {folder}, which may be the only copy. If another member's node is up to date, run "
         f"{move} and start this node, which fetches everything again. The steps, also without such "
-        "a node, are in docs/runbooks.md#repair-a-damaged-store"
+        "a node, are in docs/reference/runbooks.md#repair-a-damaged-store"
     )

@@ -1,8 +1,8 @@
 """Stores evidence of equivocation, shares it with peers and lists it for operators.
 
-Anyone can verify a pair of conflicting votes (rule 26 of docs/consensus.md), so each node stores
-the pairs it finds or receives and sends them to every peer that connects. Only a few are kept for
-each validator, since one pair is already proof.
+Anyone can verify a pair of conflicting votes (rule 26 of docs/internals/consensus.md), so each node
+stores the pairs it finds or receives and sends them to every peer that connects. Only a few are
+kept for each validator, since one pair is already proof.
 """
 
 import asyncio

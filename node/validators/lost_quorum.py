@@ -43,7 +43,7 @@ class Adopted(Record, frozen=True):
     certificate: Certificate
 
 
-_SIGNED_HELP: Final = 'see "Complete a mistaken recovery" in docs/lost-quorum.md'
+_SIGNED_HELP: Final = 'see "Complete a mistaken recovery" in docs/reference/lost-quorum.md'
 _ADOPTED: Final = Codec[Adopted](Adopted, name="adopted", bytes_max=BLOCK_BYTES_MAX + (1 << 20))
 
 

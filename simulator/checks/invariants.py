@@ -1,5 +1,5 @@
-"""Checkers for the safety invariants, including S1 to S9 of docs/simulator.md. Each checker is
-notified of everything that the simulated nodes do.
+"""Checkers for the safety invariants, including S1 to S9 of docs/internals/simulator.md. Each
+checker is notified of everything that the simulated nodes do.
 
 The checkers are independent of the code under test: for example, they compute quorums themselves. A
 simulation stops at the first violation.

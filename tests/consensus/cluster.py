@@ -461,7 +461,7 @@ class Cluster:
         self._perform(target, node.replica.receive(packet, self.now, direct=direct))
 
     def _forward(self, source: str, name: str, signed: Signed) -> None:
-        """Relays a message without its block (rule 12 of docs/consensus.md)."""
+        """Relays a message without its block (rule 12 of docs/internals/consensus.md)."""
         relay = self._relay(name)
         for to in relay.targets(signed.sender, member_of(source), signed.signature, self.now):
             for copy in self.copies(to):

@@ -1,4 +1,4 @@
-"""Proposing, voting and deciding within one view (rules 1 to 5 of docs/consensus.md)."""
+"""Proposing, voting and deciding within one view (rules 1 to 5 of docs/internals/consensus.md)."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,7 +1,7 @@
 """Observers, and changes to the validator set between heights.
 
 The transactions `+e`, `-e` and `~e` add e as a validator, remove it and rotate its key. Rule
-numbers refer to docs/consensus.md.
+numbers refer to docs/internals/consensus.md.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Peers at other heights, and retransmission (rules 10 and 11 of docs/consensus.md)."""
+"""Peers at other heights, and retransmission (rules 10 and 11 of docs/internals/consensus.md)."""
 
 from chain.certificate import Certificate, Commit
 from consensus.effects import (

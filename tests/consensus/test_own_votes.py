@@ -1,5 +1,5 @@
 """A replica detects votes under its key that it did not cast, and never mistakes its own votes for
-them (rule 28 of docs/consensus.md)."""
+them (rule 28 of docs/internals/consensus.md)."""
 
 from copy import deepcopy
 from random import Random

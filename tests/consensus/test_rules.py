@@ -1,4 +1,5 @@
-"""Every rule cited by number exists in docs/consensus.md, and each citing file names that page."""
+"""Every rule cited by number exists in docs/internals/consensus.md, and each citing file names that
+page."""
 
 import re
 from collections.abc import Iterator
@@ -43,7 +44,7 @@ def cited(text: str) -> set[int]:
 
 def sections() -> Iterator[tuple[int, str]]:
     """Yields each rule's number and its section of the page."""
-    text = (ROOT / "docs" / PAGE).read_text()
+    text = (ROOT / "docs" / "internals" / PAGE).read_text()
     places = [(int(match[1]), match.start()) for match in _HEADING.finditer(text)]
     ends = [start for _, start in places[1:]] + [len(text)]
     for (number, start), end in zip(places, ends, strict=True):
@@ -51,7 +52,7 @@ def sections() -> Iterator[tuple[int, str]]:
 
 
 def test_rules_are_numbered_consecutively_with_matching_anchors() -> None:
-    text = (ROOT / "docs" / PAGE).read_text()
+    text = (ROOT / "docs" / "internals" / PAGE).read_text()
     found = _HEADING.findall(text)
     assert [int(number) for _, number in found] == list(range(1, len(found) + 1))
     assert all(anchor == number for anchor, number in found)
@@ -61,8 +62,8 @@ def test_rules_are_numbered_consecutively_with_matching_anchors() -> None:
 @pytest.mark.parametrize(
     ("text", "numbers"),
     [
-        ("(rules 6 to 9 and 13 of docs/consensus.md)", {6, 9, 13}),
-        ("Rule\n26 of docs/consensus.md.", {26}),
+        ("(rules 6 to 9 and 13 of docs/internals/consensus.md)", {6, 9, 13}),
+        ("Rule\n26 of docs/internals/consensus.md.", {26}),
         ("[rule 7](../consensus.md#rule-8)", {7, 8}),
         ("class TestRule6TimeOut:", {6}),
         ("def test_rule_13_deposes_the_old_proposer() -> None:", {13}),

@@ -1,4 +1,5 @@
-"""Replacing a primary and starting the next view (rules 6 to 9 and 13 of docs/consensus.md)."""
+"""Replacing a primary and starting the next view (rules 6 to 9 and 13 of
+docs/internals/consensus.md)."""
 
 import pytest
 

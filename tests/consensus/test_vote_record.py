@@ -1,4 +1,4 @@
-"""Persist before send, restarts and abstention (rules 16 to 18 of docs/consensus.md)."""
+"""Persist before send, restarts and abstention (rules 16 to 18 of docs/internals/consensus.md)."""
 
 from chain.certificate import Certificate, Commit
 from consensus.effects import (

@@ -31,7 +31,8 @@ class Secret:
 
 
 class Probe(NamedTuple):
-    """A request. If `is_logged` is false, docs/access-log.md says that its answer is not logged."""
+    """A request. If `is_logged` is false, docs/reference/access-log.md says that its answer is not
+    logged."""
 
     method: str
     path: str

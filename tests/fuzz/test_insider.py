@@ -2,7 +2,8 @@
 
 Whatever the insider learns about a record's content, they were permitted to read and the patient's
 log shows. They change no record that they may not read, and the patient keeps their keys and
-records. docs/access-log.md lists the exceptions for a service, which are marked here as well.
+records. docs/reference/access-log.md lists the exceptions for a service, which are marked here as
+well.
 
 They can transfer their own hospital's patient, or approve a form that another hospital's clinician
 saw, but gain no access from either. They can revoke only what staff have recorded.

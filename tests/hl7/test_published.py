@@ -81,7 +81,7 @@ async def test_capability_statement_has_every_r4_parameter(
         ("DeviceUseStatement", "status", "token"),
         ("Procedure", "device", "reference"),
     }
-    page = (Path(__file__).parents[2] / "docs" / "fhir-search.md").read_text()
+    page = (Path(__file__).parents[2] / "docs" / "reference" / "fhir-search.md").read_text()
     assert [name for _, name, _ in published ^ announced if f"`{name}`" not in page] == []
 
 

@@ -1,4 +1,4 @@
-"""Actions and tables are documented, and invariant citations match docs/ledger.md."""
+"""Actions and tables are documented, and invariant citations match docs/internals/ledger.md."""
 
 import ast
 import re
@@ -49,7 +49,7 @@ from tests.ledger.supply.quality_harness import (
 )
 
 ROOT: Final = Path(__file__).parents[2]
-PAGE: Final = (ROOT / "docs" / "ledger.md").read_text()
+PAGE: Final = (ROOT / "docs" / "internals" / "ledger.md").read_text()
 FOLDERS: Final = ("ledger", "node", "gateway", "client", "simulator", "tests", "docs")
 _CITATION: Final = re.compile(r"\b[Ii]nvariants?\s+(\d+(?:(?:,\s+|\s+and\s+|\s+to\s+)\d+)*)")
 
@@ -178,7 +178,7 @@ def test_citations_name_the_page_and_an_existing_invariant() -> None:
         text = path.read_text()
         numbers = set(cited(text)) if "nvariant" in text else set()
         if numbers and "ledger.md" not in text:
-            wrong.append(f"{path}: does not name docs/ledger.md")
+            wrong.append(f"{path}: does not name docs/internals/ledger.md")
         wrong += [f"{path}: {each}" for each in numbers if f"\n### {each}. " not in PAGE]
     assert not wrong
 

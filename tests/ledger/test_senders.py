@@ -2,7 +2,7 @@
 
 Each action is the example of an edge-case scenario, about a patient of hospital A. After a change,
 review each difference: may that principal really do this? Then regenerate the file with
-`--rewrite-transcripts`. Leased keys are invariant 19 of docs/ledger.md.
+`--rewrite-transcripts`. Leased keys are invariant 19 of docs/internals/ledger.md.
 """
 
 from collections.abc import Iterator
@@ -273,7 +273,7 @@ def opens(each: Accepted, after: EdgeCaseHarness, target: Target) -> bool:
     old, new = (ORGANIZATION.get(it, "hospital-a") for it in (before, state))
     assert old is not None
     assert new is not None
-    # docs/insiders.md lists this under what an administrator with a wallet can do.
+    # docs/reference/insiders.md lists this under what an administrator with a wallet can do.
     is_administrator = each.sender.kind == "administrator" and not each.sender.leased
     if old.encryption_key != new.encryption_key and not is_administrator:
         return True

@@ -19,9 +19,9 @@ NOT_IN_A_CLONE = (".*", "__pycache__", "*.egg-info", "build", "dist", "node_modu
 RUNBOOK_PAGES = (
     "monitoring.md",
     "backups.md",
-    "runbooks.md",
-    "disasters.md",
-    "lost-quorum.md",
+    "reference/runbooks.md",
+    "reference/disasters.md",
+    "reference/lost-quorum.md",
     "upgrades.md",
 )
 

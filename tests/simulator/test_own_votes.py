@@ -1,4 +1,5 @@
-"""Tests rule 28 of docs/consensus.md with whole nodes: a node detects a rolled-back disk."""
+"""Tests rule 28 of docs/internals/consensus.md with whole nodes: a node detects a rolled-back
+disk."""
 
 import pytest
 

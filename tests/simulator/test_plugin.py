@@ -20,7 +20,7 @@ from simulator.runtime.filters import Filter
 from simulator.runtime.trace import LAST_EVENTS
 
 pytest_plugins = ["pytester"]
-PAGE = Path(__file__).parents[2] / "docs" / "simulator-api.md"
+PAGE = Path(__file__).parents[2] / "docs" / "internals" / "simulator-api.md"
 
 
 def project(pytester: pytest.Pytester, source: str, mode: str = "auto") -> tuple[str, ...]:

@@ -1,6 +1,6 @@
 """A node confirms that it has every committed block before it repeats a read.
 
-See rule 30 of docs/consensus.md.
+See rule 30 of docs/internals/consensus.md.
 """
 
 import asyncio

@@ -352,7 +352,7 @@ def test_every_table_that_members_can_fill_has_a_flooder() -> None:
 
 
 KEPT = {"evidence", "kept evidence"}
-"""Tables whose entries never expire; docs/containment.md explains why."""
+"""Tables whose entries never expire; docs/internals/containment.md explains why."""
 
 
 @pytest.mark.parametrize("table", sorted(FLOODERS.keys() - KEPT))

@@ -412,7 +412,10 @@ class _QueryParser:
         if found := re.match(_FIELD, name):
             return self._field(found, values, field)
         raise parameter_problem(
-            "epcis.unknown_parameter", "unknown query parameter", field, "see docs/epcis-queries.md"
+            "epcis.unknown_parameter",
+            "unknown query parameter",
+            field,
+            "see docs/reference/epcis-queries.md",
         )
 
     def _field(self, found: re.Match[str], values: list[str], field: str) -> Criterion:

@@ -130,7 +130,7 @@ def _owners(criterion: Criterion) -> Iterator[bytes | None]:
 
 
 def _unsupported(expected: str) -> FhirProblem:
-    text, fix = f"expected {expected}", "see docs/fhir-subscriptions.md"
+    text, fix = f"expected {expected}", "see docs/reference/fhir-subscriptions.md"
     return problem(422, "subscription.criteria", text, "Subscription.criteria", fix=fix)
 
 

@@ -142,7 +142,7 @@ def _headers(lines: Collection[str]) -> tuple[tuple[str, str], ...]:
 
 
 def _unsupported(expected: str, path: str) -> FhirProblem:
-    text, fix = f"expected {expected}", "see docs/fhir-subscriptions.md"
+    text, fix = f"expected {expected}", "see docs/reference/fhir-subscriptions.md"
     return problem(422, "subscription.unsupported", text, f"Subscription{path}", fix=fix)
 
 

@@ -53,7 +53,7 @@ class IdSource:
                     why="staff IDs depend on it, and blocks, denials and consents name the old IDs",
                     fix=(
                         f'set it back to "{before}"; or, if the IDs stay the same or you accept '
-                        f"new ones (see docs/sign-in.md), {self._confirmation()}"
+                        f"new ones (see docs/reference/sign-in.md), {self._confirmation()}"
                     ),
                 )
         self.record()

@@ -180,7 +180,12 @@ class TestAnnounce:
 
 
 def commands_of_the_pages() -> list[list[str]]:
-    pages = ("membership.md", "governance.md", "checkpoints.md", "custodians.md")
+    pages = (
+        "reference/membership.md",
+        "governance.md",
+        "reference/checkpoints.md",
+        "reference/custodians.md",
+    )
     text = "".join((Path(__file__).parents[3] / "docs" / page).read_text("utf-8") for page in pages)
     commands = [line for line in text.splitlines() if line.startswith("medlock ")]
     lines = [command.removeprefix("medlock ") for command in commands]

@@ -1,4 +1,5 @@
-"""Decrypts Medlock's output by calling the algorithms named in docs/safeguards.md directly.
+"""Decrypts Medlock's output by calling the algorithms named in docs/reference/safeguards.md
+directly.
 
 A round trip through Medlock's own code would also pass with a constant key or a weaker cipher.
 """

@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-PAGE = "".join(page.read_text() for page in sorted(ROOT.glob("docs/fhir*.md")))
+PAGE = "".join(page.read_text() for page in sorted(ROOT.glob("docs/**/fhir*.md")))
 CODE = re.compile(r'"((?:fhir|bundle|consent|condition|reference|json)\.[a-z_0-9]+)"')
 
 

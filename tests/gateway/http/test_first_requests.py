@@ -21,7 +21,7 @@ from tests.support.randomness import random_bytes
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("page", "member"), [("epcis.md", "wholesaler"), ("fhir.md", "hospital-a")]
+    ("page", "member"), [("reference/epcis.md", "wholesaler"), ("fhir.md", "hospital-a")]
 )
 async def test_guide_starts_with_a_working_request(
     hospitals: Hospitals, tmp_path: Path, page: str, member: str

@@ -146,7 +146,7 @@ async def test_lines_of_a_broken_local_log_reach_the_chain(harness: Harness, fau
     with pytest.raises(LocalLogBroken):
         await DeferredAccesses(harness.a.chain, harness.a.local_log).commit_all()
 
-    # The procedure of docs/gateway.md.
+    # The procedure of docs/reference/gateway.md.
     harness.a.local_log.close()
     (folder / LOG_FILE).rename(folder / "local.salvage")
     harness.a = harness.hospital("hospital-a")

@@ -1,4 +1,5 @@
-"""Every access is logged first and cites an active basis (invariant 4 of docs/ledger.md)."""
+"""Every access is logged first and cites an active basis (invariant 4 of
+docs/internals/ledger.md)."""
 
 from functools import partial
 from typing import Any

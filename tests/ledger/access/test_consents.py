@@ -1,5 +1,5 @@
 """Granting, revoking and ranking consents, which never apply retroactively (invariants 2 and 3 of
-docs/ledger.md)."""
+docs/internals/ledger.md)."""
 
 from itertools import pairwise
 

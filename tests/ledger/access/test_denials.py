@@ -1,5 +1,5 @@
 """The reach of a patient's denial, including at the organization that wrote the record (invariant 3
-of docs/ledger.md)."""
+of docs/internals/ledger.md)."""
 
 from typing import Any
 

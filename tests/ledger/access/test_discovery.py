@@ -1,5 +1,5 @@
 """A clinician asks other hospitals for a person, and each hit is logged as their access
-(invariant 22 of docs/ledger.md)."""
+(invariant 22 of docs/internals/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace

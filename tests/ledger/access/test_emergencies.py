@@ -1,5 +1,5 @@
 """Break-glass access is committed first, expires automatically and is reviewed by another
-organization (invariant 5 of docs/ledger.md)."""
+organization (invariant 5 of docs/internals/ledger.md)."""
 
 import pytest
 

@@ -1,5 +1,5 @@
-"""Model-based test of invariants 2, 3 and 4 of docs/ledger.md. The model uses plain lists and
-linear search."""
+"""Model-based test of invariants 2, 3 and 4 of docs/internals/ledger.md. The model uses plain lists
+and linear search."""
 
 from dataclasses import dataclass, field
 from itertools import product

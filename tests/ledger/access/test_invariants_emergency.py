@@ -1,4 +1,4 @@
-"""Model-based test of invariant 5 of docs/ledger.md: emergencies end and are reviewed."""
+"""Model-based test of invariant 5 of docs/internals/ledger.md: emergencies end and are reviewed."""
 
 from dataclasses import dataclass, field
 

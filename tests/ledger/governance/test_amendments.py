@@ -1,4 +1,4 @@
-"""Changing parameters and rules versions by vote (invariant 15 of docs/ledger.md)."""
+"""Changing parameters and rules versions by vote (invariant 15 of docs/internals/ledger.md)."""
 
 from collections.abc import Iterator
 

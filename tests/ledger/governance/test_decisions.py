@@ -1,5 +1,5 @@
 """Recounts, and the proposals and votes that later decisions end (invariant 15 of
-docs/ledger.md)."""
+docs/internals/ledger.md)."""
 
 from typing import get_args
 

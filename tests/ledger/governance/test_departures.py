@@ -1,4 +1,4 @@
-"""Removing a member from the consortium by vote (invariant 20 of docs/ledger.md)."""
+"""Removing a member from the consortium by vote (invariant 20 of docs/internals/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace

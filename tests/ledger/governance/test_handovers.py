@@ -1,4 +1,4 @@
-"""Handing a departing member's keys to its successor (invariant 20 of docs/ledger.md)."""
+"""Handing a departing member's keys to its successor (invariant 20 of docs/internals/ledger.md)."""
 
 import pytest
 

@@ -1,5 +1,5 @@
-"""Model-based test of invariants 15 and 16 of docs/ledger.md. Members sign while suspended, and
-vote twice, on themselves, too late or with too few voters."""
+"""Model-based test of invariants 15 and 16 of docs/internals/ledger.md. Members sign while
+suspended, and vote twice, on themselves, too late or with too few voters."""
 
 from dataclasses import dataclass, field
 

@@ -1,5 +1,6 @@
 """After any history, a majority can take back control of the consortium, and half of the members
-cannot decide anything (invariant 15 of docs/ledger.md). Suspended members count as members."""
+cannot decide anything (invariant 15 of docs/internals/ledger.md). Suspended members count as
+members."""
 
 from collections.abc import Iterable, Sequence
 from random import Random

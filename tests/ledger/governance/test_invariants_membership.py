@@ -1,5 +1,5 @@
-"""Model-based test of invariant 15 of docs/ledger.md. Members announce nodes with arbitrary keys,
-admit, remove and suspend each other, and send arbitrary readiness statements."""
+"""Model-based test of invariant 15 of docs/internals/ledger.md. Members announce nodes with
+arbitrary keys, admit, remove and suspend each other, and send arbitrary readiness statements."""
 
 from dataclasses import dataclass, field
 

@@ -1,5 +1,5 @@
 """Limits on the lasting work that one member can add without a vote (invariant 15 of
-docs/ledger.md)."""
+docs/internals/ledger.md)."""
 
 import re
 from pathlib import Path
@@ -108,11 +108,11 @@ def test_member_opens_a_limited_number_of_proposals(harness: Harness) -> None:
 
 
 def test_every_action_has_a_limit_or_a_reason_to_need_none() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "execution.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "internals" / "execution.md").read_text()
     section = page.partition("## Limits on lasting work")[2].partition("\n#")[0]
     rows = [line.strip("|").split("|") for line in section.splitlines() if line.startswith("| `")]
     listed = [tag for actions, _, _ in rows for tag in re.findall(r"`([\w.]+)`", actions)]
     assert sorted(listed) == sorted(kind.__struct_config__.tag for kind in RULES), (
-        'list each action once under "Limits on lasting work" in docs/execution.md'
+        'list each action once under "Limits on lasting work" in docs/internals/execution.md'
     )
     assert all(work.strip() and limit.strip() for _, work, limit in rows)

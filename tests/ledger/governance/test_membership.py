@@ -1,5 +1,5 @@
 """Announcing nodes, changing the validator set by vote, and rotating consensus keys (invariant 15
-of docs/ledger.md)."""
+of docs/internals/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,5 +1,6 @@
 """No parameter value that a vote can set disables a safety function (invariant 15 of
-docs/ledger.md). tests/simulator/test_parameter_ranges.py checks that the chain keeps running."""
+docs/internals/ledger.md). tests/simulator/test_parameter_ranges.py checks that the chain keeps
+running."""
 
 import pytest
 from msgspec.structs import replace

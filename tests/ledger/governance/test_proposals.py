@@ -1,4 +1,5 @@
-"""Proposals, votes and the effects of a suspension (invariants 15 and 16 of docs/ledger.md)."""
+"""Proposals, votes and the effects of a suspension (invariants 15 and 16 of
+docs/internals/ledger.md)."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,5 @@
-"""Restoring a member whose administrators' keys were stolen (invariant 21 of docs/ledger.md)."""
+"""Restoring a member whose administrators' keys were stolen (invariant 21 of
+docs/internals/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""The procedure that all identity changes share (invariant 17 of docs/ledger.md)."""
+"""The procedure that all identity changes share (invariant 17 of docs/internals/ledger.md)."""
 
 from typing import get_args
 

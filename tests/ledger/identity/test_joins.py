@@ -1,4 +1,5 @@
-"""Joining a hospital's patient to their record at another (invariant 17 of docs/ledger.md)."""
+"""Joining a hospital's patient to their record at another (invariant 17 of
+docs/internals/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""Leased keys expire and cannot be made permanent (invariant 19 of docs/ledger.md)."""
+"""Leased keys expire and cannot be made permanent (invariant 19 of docs/internals/ledger.md)."""
 
 import pytest
 

@@ -1,4 +1,5 @@
-"""Every action about a patient against every kind of link (invariant 17 of docs/ledger.md).
+"""Every action about a patient against every kind of link (invariant 17 of
+docs/internals/ledger.md).
 
 A probe acts under the id `x` and returns whether that reached the id `y`. Each probe names the kind
 of reach that it needs, and each link lists the kinds that it gives.

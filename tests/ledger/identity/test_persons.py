@@ -1,4 +1,5 @@
-"""Merging duplicate patients and separating mixed-up ones (invariant 17 of docs/ledger.md)."""
+"""Merging duplicate patients and separating mixed-up ones (invariant 17 of
+docs/internals/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,5 @@
-"""Only patients appoint proxies, for a limited scope and time (invariant 2 of docs/ledger.md)."""
+"""Only patients appoint proxies, for a limited scope and time (invariant 2 of
+docs/internals/ledger.md)."""
 
 import pytest
 

@@ -1,4 +1,5 @@
-"""First keys and recoveries (invariant 17 of docs/ledger.md), and the effects of a new key."""
+"""First keys and recoveries (invariant 17 of docs/internals/ledger.md), and the effects of a new
+key."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""Replacing a member's key ends all earlier epochs (invariant 18 of docs/ledger.md)."""
+"""Replacing a member's key ends all earlier epochs (invariant 18 of docs/internals/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace

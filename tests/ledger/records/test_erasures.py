@@ -1,5 +1,5 @@
 """Erasure is blocked by legal holds and retention, and is otherwise final and attested (invariant 6
-of docs/ledger.md)."""
+of docs/internals/ledger.md)."""
 
 from unittest.mock import patch
 

@@ -1,4 +1,5 @@
-"""Model-based test of invariant 6 of docs/ledger.md: erasing held data, and using erased data."""
+"""Model-based test of invariant 6 of docs/internals/ledger.md: erasing held data, and using erased
+data."""
 
 from collections import Counter
 from dataclasses import dataclass, field

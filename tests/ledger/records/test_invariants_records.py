@@ -1,4 +1,4 @@
-"""Model-based test of invariant 1 of docs/ledger.md."""
+"""Model-based test of invariant 1 of docs/internals/ledger.md."""
 
 from dataclasses import dataclass
 

@@ -1,5 +1,5 @@
 """Record versions are consecutive, with a fixed author and owner (invariant 1 of
-docs/ledger.md)."""
+docs/internals/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,5 @@
-"""Who may write about a patient, and who may change a record (invariant 1 of docs/ledger.md)."""
+"""Who may write about a patient, and who may change a record (invariant 1 of
+docs/internals/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace

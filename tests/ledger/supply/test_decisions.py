@@ -1,6 +1,6 @@
 """What consensus checks and keeps of quarantines, suspect reports and other decisions.
 
-The view applies them to the goods (invariant 11 of docs/ledger.md).
+The view applies them to the goods (invariant 11 of docs/internals/ledger.md).
 """
 
 import pytest

@@ -1,4 +1,4 @@
-"""A recall lists its goods, and members answer it (invariant 14 of docs/ledger.md)."""
+"""A recall lists its goods, and members answer it (invariant 14 of docs/internals/ledger.md)."""
 
 from typing import Any
 

@@ -6,7 +6,7 @@ from testnet.transcript import console_blocks
 from tests.network.transcript import ROOT, document_shell
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-BLOCKS = console_blocks((ROOT / "docs" / "finding.md").read_text("utf-8"))
+BLOCKS = console_blocks((ROOT / "docs" / "reference" / "finding.md").read_text("utf-8"))
 
 
 def test_f16_a_hit_and_an_emergency_show_another_hospitals_allergy(tmp_path):

@@ -8,7 +8,7 @@ from testnet.transcript import console_blocks
 from tests.network.transcript import ROOT, document_shell
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-BLOCKS = console_blocks((ROOT / "docs" / "fhir-subscriptions.md").read_text("utf-8"))
+BLOCKS = console_blocks((ROOT / "docs" / "reference" / "fhir-subscriptions.md").read_text("utf-8"))
 
 
 def test_a_receiver_at_b_is_told_of_an_admission_at_a(tmp_path: Path) -> None:

@@ -32,7 +32,9 @@ def test_hospital_b_reads_the_chart_of_a_patient_without_keys(tmp_path):
 
 
 def test_an_allergy_reaches_the_receivers_own_chart(tmp_path):
-    blocks = console_blocks((ROOT / "docs" / "transfer-tutorial.md").read_text("utf-8"))
+    blocks = console_blocks(
+        (ROOT / "docs" / "reference" / "transfer-tutorial.md").read_text("utf-8")
+    )
     with document_shell(blocks, tmp_path, tls=False) as shell:
         shell.path += f":{sysconfig.get_path('scripts')}"  # It has mllp_send.
         for block in blocks[1:-1]:

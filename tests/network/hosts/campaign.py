@@ -70,7 +70,7 @@ def inject_faults(
 
 
 def figures(history: History, outages: list[Outage], violations: list[str]) -> str:
-    """Returns the table of results for docs/campaigns.md."""
+    """Returns the table of results for docs/internals/campaigns.md."""
     found = Counter(violation.partition(":")[0] for violation in violations)
     writes = Counter(write.protocol for write in history.acknowledged)
     durations = [outage.duration_s for outage in outages]

@@ -1,5 +1,5 @@
-"""The timestamps that a validator accepts in a fresh block (rule 22 of docs/consensus.md, ADR
-0034)."""
+"""The timestamps that a validator accepts in a fresh block (rule 22 of docs/internals/consensus.md,
+ADR 0034)."""
 
 from collections.abc import Iterator
 from contextlib import nullcontext

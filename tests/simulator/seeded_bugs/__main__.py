@@ -2,8 +2,8 @@
 
     python -m tests.simulator.seeded_bugs [PART OF A NAME]
 
-Prints each bug with its seed (docs/seeded-bugs.md). Exits with 1 if a bug is not caught within 500
-seeds, or a negative control is not caught at its own seed.
+Prints each bug with its seed (docs/internals/seeded-bugs.md). Exits with 1 if a bug is not caught
+within 500 seeds, or a negative control is not caught at its own seed.
 """
 
 import logging

@@ -1,4 +1,5 @@
-"""Seeded bugs in quorums, views and certificates. Rule numbers refer to docs/consensus.md."""
+"""Seeded bugs in quorums, views and certificates. Rule numbers refer to
+docs/internals/consensus.md."""
 
 from collections.abc import Iterable
 from typing import Final

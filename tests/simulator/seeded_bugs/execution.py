@@ -1,4 +1,5 @@
-"""Seeded bugs in block validation and execution. Rule numbers refer to docs/consensus.md."""
+"""Seeded bugs in block validation and execution. Rule numbers refer to
+docs/internals/consensus.md."""
 
 from dataclasses import replace as with_changes
 from itertools import count

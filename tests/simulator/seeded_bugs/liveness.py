@@ -1,5 +1,5 @@
 """Seeded bugs in liveness, resource limits and penalties. Rule numbers refer to
-docs/consensus.md."""
+docs/internals/consensus.md."""
 
 import asyncio
 from typing import Final

@@ -1,6 +1,6 @@
 """Seeded bugs in validator set and key changes, with the scripts that expose them.
 
-Rule numbers refer to docs/consensus.md.
+Rule numbers refer to docs/internals/consensus.md.
 """
 
 from typing import Any, Final

@@ -1,4 +1,4 @@
-"""Seeded bugs in persistence and recovery. Rule numbers refer to docs/consensus.md."""
+"""Seeded bugs in persistence and recovery. Rule numbers refer to docs/internals/consensus.md."""
 
 from collections.abc import Iterable
 from pathlib import Path

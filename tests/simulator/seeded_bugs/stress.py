@@ -1,5 +1,5 @@
 """Seeded bugs that appear only after long outages, under load, or with selective or forging
-adversaries. Rule numbers refer to docs/consensus.md."""
+adversaries. Rule numbers refer to docs/internals/consensus.md."""
 
 from collections import defaultdict
 from dataclasses import replace

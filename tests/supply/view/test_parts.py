@@ -1,4 +1,5 @@
-"""Decisions, recalls, devices, units and lots (invariants 7, 11, 12 and 14 of docs/ledger.md)."""
+"""Decisions, recalls, devices, units and lots (invariants 7, 11, 12 and 14 of
+docs/internals/ledger.md)."""
 
 import pytest
 

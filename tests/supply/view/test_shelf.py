@@ -12,7 +12,8 @@ from tests.support import campaign
 SEEDS = range(600 * campaign.rounds(0) or 50)
 """A campaign tries 600 histories in each of its rounds."""
 MAY_FAIL_PERCENT = 2
-"""A surplus or a wrong clock can confuse two deliveries (docs/supply-rules.md, "Out of scope")."""
+"""A surplus or a wrong clock can confuse two deliveries (docs/reference/supply-rules.md, "Out of
+scope")."""
 
 
 def broken_promises(seed):

@@ -1,4 +1,4 @@
-"""The view agrees with the physical models (invariants 7 to 10 and 13 of docs/ledger.md).
+"""The view agrees with the physical models (invariants 7 to 10 and 13 of docs/internals/ledger.md).
 
 The suite runs the first few seeds. `CAMPAIGN_ROUNDS=100` runs those for which `MAY_FAIL` holds.
 """
@@ -12,7 +12,8 @@ from tests.support.randomness import rng
 pytestmark = pytest.mark.slow
 
 MAY_FAIL = {"skewed": 8, "bags_rivals": 1, "implied": 1}
-"""How many of the seeds 0 to 99 fail by convention (docs/supply-rules.md, "Out of scope").
+"""How many of the seeds 0 to 99 fail by convention (docs/reference/supply-rules.md, "Out of
+scope").
 
 - `skewed`: goods move on or are counted in less time than the clocks differ.
 - `implied`: a member that reports no receipts has too much until its next count.

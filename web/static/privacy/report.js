@@ -1,4 +1,4 @@
-/** An anonymous monthly report, organized by the clauses in docs/compliance.md. */
+/** An anonymous monthly report, organized by the clauses in docs/reference/compliance.md. */
 
 import { Button, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, number, t } from "../lib/i18n.js";

@@ -210,7 +210,9 @@ async def test_no_type_chain_or_include_lists_all_patients(harness: Harness) -> 
 async def test_details_that_match_many_patients_are_denied(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    assert patient_searches.NAMED_PATIENTS_MAX == 50, "the limit documented in docs/safeguards.md"
+    assert patient_searches.NAMED_PATIENTS_MAX == 50, (
+        "the limit documented in docs/reference/safeguards.md"
+    )
     monkeypatch.setattr(patient_searches, "NAMED_PATIENTS_MAX", 2)
     caplog.set_level("INFO", "medlock.gateway")
     for day, family in enumerate(("Ames", "Brook", "Cole"), start=1):

@@ -1,4 +1,5 @@
-"""A declaration is linked with its event in either order (invariant 13 of docs/ledger.md)."""
+"""A declaration is linked with its event in either order (invariant 13 of
+docs/internals/ledger.md)."""
 
 from typing import Any
 

@@ -1,6 +1,6 @@
 """Consensus checks an event's form and rights, and records it whatever has happened to its goods.
 
-It covers the parts of invariants 7 to 10, 12 and 14 of docs/ledger.md that need no view.
+It covers the parts of invariants 7 to 10, 12 and 14 of docs/internals/ledger.md that need no view.
 """
 
 from typing import Any
