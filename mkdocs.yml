@@ -16,7 +16,7 @@ validation:
 theme:
   name: material
   font: false # The site loads nothing from other hosts.
-  features: [content.code.copy, navigation.footer, navigation.sections, search.highlight]
+  features: [content.code.copy, navigation.footer, navigation.tabs, search.highlight]
   palette:
     - media: "(prefers-color-scheme: light)"
       primary: teal
@@ -33,46 +33,73 @@ markdown_extensions:
   - toc: { permalink: true, toc_depth: 3 }
 
 nav:
-  - Start:
+  - Manual:
       - Overview: index.md
-      - concepts.md
-      - tutorial.md
-      - supply.md
-      - reference/glossary.md
-  - Operate:
-      - Set up:
+      - Start:
+          - concepts.md
+          - tutorial.md
+          - supply.md
+      - Operate:
           - install.md
           - operating.md
           - production.md
+          - monitoring.md
+          - backups.md
+          - outages.md
+          - governance.md
+          - keys.md
+          - upgrades.md
           - replicas.md
+      - Connect:
+          - fhir.md
+          - fhir-merges.md
+          - hl7v2.md
+          - inbox.md
+          - transfers.md
+          - import-export.md
+          - pharmacy.md
+          - recalls.md
+          - python-api.md
+          - testing-on-medlock.md
+      - Use and assess:
+          - web-app.md
+          - privacy.md
+          - erasure.md
+          - limits.md
+          - performance.md
+      - Change:
+          - ARCHITECTURE.md
+          - contributing.md
+  - Reference:
+      - Overview: reference/index.md
+      - Operating:
+          - reference/releases.md
+          - reference/deployment.md
           - reference/hardening.md
           - reference/sizing.md
           - reference/sign-in.md
-      - Govern:
-          - governance.md
+          - reference/metrics.md
+          - reference/restores.md
+          - reference/runbooks.md
+          - reference/disasters.md
+          - reference/lost-quorum.md
+          - reference/clocks.md
+          - reference/waiting.md
           - reference/membership.md
+          - reference/proposals.md
           - reference/checkpoints.md
           - reference/custodians.md
-          - upgrades.md
+          - reference/key-recovery.md
+          - reference/upgrade-from-rc1.md
           - reference/compatibility.md
-      - Run:
-          - monitoring.md
-          - backups.md
-          - keys.md
+          - reference/replica-rules.md
           - reference/gateway.md
           - reference/indexes.md
           - reference/object-store.md
           - reference/regions.md
-      - Recover:
-          - outages.md
-          - reference/runbooks.md
-          - reference/clocks.md
-          - reference/disasters.md
-          - reference/lost-quorum.md
-  - Integrate:
       - FHIR:
-          - fhir.md
           - reference/fhir-auth.md
+          - reference/fhir-reads.md
           - reference/fhir-writes.md
           - reference/fhir-bundles.md
           - reference/fhir-search.md
@@ -86,18 +113,18 @@ nav:
           - reference/fhir-errors.md
       - Patients and their records:
           - reference/fhir-patients.md
-          - fhir-merges.md
+          - reference/identity.md
           - reference/fhir-ownership.md
           - reference/fhir-categories.md
           - reference/fhir-restricted.md
           - reference/fhir-erased.md
           - reference/finding.md
-          - transfers.md
+          - reference/transfer-rules.md
           - reference/transfer-tutorial.md
           - reference/hospital-systems.md
-          - inbox.md
+          - reference/inbox-entries.md
       - HL7 v2:
-          - hl7v2.md
+          - reference/hl7v2-senders.md
           - reference/hl7v2-patients.md
           - reference/hl7v2-mapping.md
           - reference/hl7v2-updates.md
@@ -105,8 +132,8 @@ nav:
           - reference/hl7v2-order.md
           - reference/hl7v2-sources.md
           - reference/hl7v2-errors.md
-      - Supply chain:
-          - pharmacy.md
+      - Goods:
+          - reference/pharmacy-rules.md
           - reference/epcis.md
           - reference/epcis-events.md
           - reference/epcis-xml.md
@@ -114,68 +141,69 @@ nav:
           - reference/epcis-conformance.md
           - reference/stock.md
           - reference/outside-partners.md
-          - recalls.md
+          - reference/recall-rules.md
           - reference/fhir-recalls.md
+          - reference/supply-rules.md
       - Your own software:
-          - python-api.md
+          - reference/python.md
           - reference/patient-api.md
-          - testing-on-medlock.md
+          - reference/test-examples.md
           - reference/test-network.md
-  - Use and assess:
       - The web app:
-          - web-app.md
           - reference/web-patients.md
           - reference/web-record.md
           - reference/web-staff.md
           - reference/web-supply.md
           - reference/web-admin.md
-      - Privacy:
-          - privacy.md
+          - reference/web-hosting.md
+      - Assessment:
+          - reference/privacy-limits.md
           - reference/safeguards.md
           - reference/access-log.md
           - reference/metadata.md
           - reference/competitors.md
           - reference/insiders.md
-          - erasure.md
+          - reference/erasure-rules.md
           - reference/compliance.md
+          - reference/guarantees.md
+          - reference/reliability.md
+          - reference/measurements.md
+          - reference/comparison.md
+          - reference/glossary.md
+      - Generated from the code:
+          - reference/commands.md
+          - reference/settings.md
+          - reference/errors.md
+          - reference/gateway_codes.md
+          - reference/health.md
+          - reference/fhir_types.md
+          - reference/fhir_limits.md
+          - reference/hl7v2.md
+          - reference/supply_findings.md
+          - reference/supply_holds.md
+          - reference/database.md
+          - reference/actions.md
+          - reference/state.md
+          - reference/evidence.md
+          - reference/bugs.md
       - security.md
-      - reference/guarantees.md
-      - reference/reliability.md
-      - performance.md
-      - benchmarks.md
-      - reference/comparison.md
-  - Reference:
-      - reference/commands.md
-      - reference/settings.md
-      - reference/errors.md
-      - reference/health.md
-      - reference/fhir_types.md
-      - reference/fhir_limits.md
-      - reference/hl7v2.md
-      - reference/supply_findings.md
-      - reference/supply_holds.md
-      - reference/database.md
-      - reference/actions.md
-      - reference/state.md
-      - reference/evidence.md
-      - reference/bugs.md
       - changelog.md
   - Internals:
-      - ARCHITECTURE.md
-      - internals/code-map.md
-      - internals/code-terms.md
-      - contributing.md
-      - internals/recipes.md
-      - internals/containment.md
-      - internals/speed.md
-      - internals/web-development.md
+      - Overview: internals/index.md
+      - Working on the code:
+          - internals/code-map.md
+          - internals/code-terms.md
+          - internals/recipes.md
+          - internals/containment.md
+          - internals/speed.md
+          - internals/web-development.md
       - Protocol and rules:
           - internals/consensus.md
           - internals/execution.md
           - internals/roles.md
           - internals/ledger.md
-          - reference/supply-rules.md
       - Testing:
+          - internals/testing.md
           - internals/simulator.md
           - internals/scenarios.md
           - internals/simulator-api.md

@@ -486,10 +486,9 @@ class Client:
         network = await self.get(endpoints.NETWORK)
         if ahead_ms - network.advanced_ms > AHEAD_MS_MAX:
             _LOG.warning(
-                "Block time is %d hours ahead of this machine's clock. If the clock is right, no "(
-                    "transaction, consent or emergency expires until then; see "
-                    "docs/reference/clocks.md."
-                ),
+                "Block time is %d hours ahead of this machine's clock. If the clock is right, no "
+                "transaction, consent or emergency expires until then; see "
+                "docs/reference/clocks.md.",
                 round(ahead_ms / 3_600_000),
             )
 

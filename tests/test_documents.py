@@ -23,6 +23,8 @@ _PATH: Final = re.compile(
 )
 _LINK: Final = re.compile(r"\]\((?!https?:)([^)#]+)(?:#[^)]*)?\)")
 _CITATION: Final = re.compile(r'(?:"([A-Z][^"\n]+)" in )?docs/([\w/-]+\.md)(?:#([\w-]+))?')
+MANUAL: Final = {path.name for path in ROOT.glob("docs/*.md")}
+WITHOUT_TASK: Final = {"ARCHITECTURE.md", "concepts.md", "index.md", "limits.md", "privacy.md"}
 WITHOUT_COMMAND: Final = {
     "C24": "It is a statement about the documentation.",
     "G1": "Byzantine validators exist only in the simulator.",
@@ -67,7 +69,9 @@ def test_every_number_is_tested_through_a_command_or_request() -> None:
         for number, tests in marked_tests().items()
         if not any(is_end_to_end(*each) for each in tests.items())
     }
-    assert lacking == set(WITHOUT_COMMAND), "see docs/contributing.md for what such a test needs"
+    assert lacking == set(WITHOUT_COMMAND), (
+        "see docs/internals/testing.md for what such a test needs"
+    )
 
 
 @pytest.mark.parametrize(
@@ -109,6 +113,7 @@ def test_the_site_builds_in_strict_mode_with_its_references(tmp_path: Path) -> N
         "commands": "medlock legal-hold place",
         "settings": "api.public_url",
         "errors": "supply.not_custodian",
+        "gateway_codes": "the clocks changed at this time",
         "health": "backup.missing",
         "actions": "record.put",
         "evidence": "test_receipts.py::test_a_receipt_verifies_offline",
@@ -117,15 +122,62 @@ def test_the_site_builds_in_strict_mode_with_its_references(tmp_path: Path) -> N
         assert text in (tmp_path / "reference" / page / "index.html").read_text("utf-8")
 
 
-@pytest.mark.parametrize("package", [*_PACKAGES.split("|"), "configs"])
-def test_sections_that_messages_and_comments_name_exist(package: str) -> None:
-    missing = []
-    for path in (ROOT / package).rglob("*"):
-        if path.suffix not in {".py", ".toml", ".yml", ".yaml", ".conf", ".service"}:
+def broken_pointers(text: str) -> list[str]:
+    """Returns the pages and sections that `text` names, and that do not exist."""
+    broken = []
+    for title, page, anchor in _CITATION.findall(text):
+        if not (ROOT / "docs" / page).exists():
+            broken.append(page)
             continue
-        for title, page, anchor in _CITATION.findall(path.read_text("utf-8")):
-            headings = re.findall(r"^#+ (.*)", read(page), re.MULTILINE)
-            anchors = [slugify(heading, "-") for heading in headings]
-            if (title and title not in headings) or (anchor and anchor not in anchors):
-                missing.append((path.name, page, title or anchor))
-    assert not missing
+        headings = re.findall(r"^#+ (.*)", read(page), re.MULTILINE)
+        anchors = [slugify(heading, "-") for heading in headings]
+        if (title and title not in headings) or (anchor and anchor not in anchors):
+            broken.append(f"{page}: {title or anchor}")
+    return broken
+
+
+def joined(source: str) -> str:
+    """Returns `source` without the line breaks inside strings, docstrings and comments."""
+    source = re.sub(r"""["']\n\s*f?["']""", "", source)
+    return re.sub(r"\n\s*(?:# )?", " ", source)
+
+
+@pytest.mark.parametrize(
+    ("source", "is_broken"),
+    [
+        ('"see docs/backups.md#make-a-backup"', False),
+        ('"see docs/no-such-page.md"', True),
+        ('"see docs/reference/clocks.md#no-such-section"', True),
+        ("""'follow "No such section" in '\n    "docs/backups.md\"""", True),
+    ],
+)
+def test_a_broken_pointer_is_found(source: str, *, is_broken: bool) -> None:
+    assert bool(broken_pointers(joined(source))) == is_broken
+
+
+@pytest.mark.parametrize("folder", [*_PACKAGES.split("|"), "configs", "scripts"])
+def test_pages_and_sections_that_messages_and_comments_name_exist(folder: str) -> None:
+    tracked = subprocess.check_output(["git", "ls-files", folder], cwd=ROOT, text=True).splitlines()
+    broken = {}
+    for path in set(tracked) - {"tests/test_documents.py"}:
+        source = (ROOT / path).read_bytes()
+        if b"docs/" in source and not path.startswith("tests/compatibility/"):
+            broken[path] = broken_pointers(joined(source.decode()))
+    assert {path: names for path, names in broken.items() if names} == {}
+
+
+def test_the_manual_is_all_of_its_folder_and_all_that_the_readme_links_to() -> None:
+    manual = (ROOT / "mkdocs.yml").read_text("utf-8").split("- Manual:")[1].split("- Reference:")[0]
+    pages = {f"docs/{page}" for page in re.findall(r"[\w/-]+\.md", manual)}
+    assert pages == {str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*.md")}
+    linked = set(_LINK.findall(read("../README.md")))
+    assert linked - pages == {"SECURITY.md", "docs/reference/index.md"}
+
+
+@pytest.mark.parametrize("page", sorted(MANUAL - WITHOUT_TASK))
+def test_a_task_page_starts_with_commands_and_ends_with_the_reference(page: str) -> None:
+    text = read(page)
+    assert "\n## Learn more\n" in text
+    assert re.search(r"\]\((reference|internals)/", text.partition("\n## Learn more\n")[2])
+    before_commands = text.partition("```")[0]
+    assert len(re.findall(r"^## ", before_commands, re.MULTILINE)) <= 1

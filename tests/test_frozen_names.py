@@ -17,6 +17,7 @@ from msgspec import structs
 
 import medlock
 from chain.codec import Record, default_of
+from docs.generated.gateway_codes import NAME
 from gateway.database import Primary
 from gateway.plugin import extension_of
 from ledger.rules import TABLES
@@ -39,8 +40,7 @@ PACKAGES = (
     "supply",
 )
 STRINGS = {
-    # Error codes, warnings, action tags, settings and the fields that errors point to.
-    "name": re.compile(r"[a-z]\w+\.[a-z][a-z0-9_]+|E\d{3}"),
+    "name": NAME,
     "header": re.compile(r"(Medlock|X)-[A-Z][\w-]+"),
     "metric": re.compile(r"medlock_\w+"),
 }

@@ -1,4 +1,4 @@
-# A node with PostgreSQL. See "Run with Compose" in docs/production.md.
+# A node with PostgreSQL. See "Run with Compose" in docs/reference/deployment.md.
 name: medlock
 
 services:

@@ -16,7 +16,7 @@ NUMBERED_PAGES: Final = (
     "reference/safeguards.md",
     "reference/access-log.md",
     "reference/competitors.md",
-    "erasure.md",
+    "reference/erasure-rules.md",
     "reference/compliance.md",
 )
 NUMBER: Final = r"\b[GLHPC][1-9]\d*\b"

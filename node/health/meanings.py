@@ -23,8 +23,7 @@ REASONS: Final[Mapping[Code, str]] = {
     "votes.sealed": (
         "The node does not vote, because it has signed a "
         "[recovery statement](docs/reference/lost-quorum.md#recover-from-a-lost-quorum) that is "
-        "not "
-        "installed yet."
+        "not installed yet."
     ),
     "votes.unknown": (
         "The node abstains because peers have votes under its key that its vote record lacks. The "
@@ -33,22 +32,20 @@ REASONS: Final[Mapping[Code, str]] = {
     "quorum.out_of_reach": "The node is connected to too few validators.",
     "quorum.recovered": (
         "The other members have "
-        "[recovered from a lost "
-        "quorum](docs/reference/lost-quorum.md#recover-from-a-lost-quorum), and this "
-        "node lacks their statement."
+        "[recovered from a lost quorum](docs/reference/lost-quorum.md#recover-from-a-lost-quorum), "
+        "and this node lacks their statement."
     ),
     "chain.behind": "The node is catching up.",
     "chain.recovering": (
         "The node's chain is new or was restored, and no quorum has "
-        "[confirmed it](docs/outages.md#handle-a-node-that-is-behind) yet."
+        "[confirmed it](docs/reference/waiting.md#handle-a-node-that-is-behind) yet."
     ),
     "transactions.stalled": (
         "The node has pending transactions, and nothing has been committed for 20 timeouts."
     ),
     "clock.jumped": (
-        "The validator [abstains](docs/reference/clocks.md), because its clock has jumped "
-        "forward by more "
-        "than an hour."
+        "The validator [abstains](docs/reference/clocks.md), because its clock has jumped forward "
+        "by more than an hour."
     ),
     "clock.differs": (
         "The node's clock differs from its peers' clocks by more than the allowed drift."
@@ -61,8 +58,8 @@ REASONS: Final[Mapping[Code, str]] = {
     ),
     "gateway.database": (
         "The gateway cannot use its "
-        "[database](docs/reference/gateway.md#troubleshoot-database-failures). "
-        "The cause gives the database's own code."
+        "[database](docs/reference/gateway.md#troubleshoot-database-failures). The cause gives the "
+        "database's own code."
     ),
     "gateway.foreign_key": (
         "The ledger names an organization key that is not in the service wallet. The gateway "
@@ -81,7 +78,8 @@ REASONS: Final[Mapping[Code, str]] = {
     ),
     "replica.keys_outdated": (
         "The member has replaced a key, and this replica needs it: see "
-        "[Replace keys](docs/replicas.md#replace-keys). It serves no data meanwhile."
+        "[Replace keys](docs/reference/replica-rules.md#replace-keys). It serves no data "
+        "meanwhile."
     ),
     "replica.removed": "This replica is not on its member's list. It serves no data.",
 }
@@ -98,13 +96,11 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     "chain.other_history": (
         "A peer sent a valid certificate for another block at one of this node's heights. "
         "[Resolve the fork](docs/reference/disasters.md#resolve-a-fork). The warning lasts until "
-        "the node "
-        "restarts."
+        "the node restarts."
     ),
     "checkpoint.unsaved": (
         "The node cannot save its [checkpoint](docs/reference/checkpoints.md) in "
-        "`DIR/members.json`, and "
-        "keeps trying."
+        "`DIR/members.json`, and keeps trying."
     ),
     "disk.low": "The disk is nearly full, so the node rejects new records and supply events.",
     "disk.scarce": "The disk is [filling up](docs/reference/runbooks.md#free-a-full-disk).",
@@ -115,8 +111,7 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     "erasure.withheld": (
         "The member attests no erasures, because they do not reach some content. That is the "
         "content of lost blocks, or of a declared [object store](docs/reference/object-store.md) "
-        "that "
-        "`storage.objects` does not name."
+        "that `storage.objects` does not name."
     ),
     "gateway.custodians": (
         "This hospital has no usable key custodians, or cannot split some keys. Others cannot "
@@ -145,7 +140,8 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     "gateway.service_key": "The ledger rejects the gateway's signing key.",
     "gateway.subscriptions": (
         "The receiver of an EPCIS or "
-        "[FHIR subscription](docs/reference/fhir-subscriptions.md#when-something-fails) is failing."
+        "[FHIR subscription](docs/reference/fhir-subscriptions.md#when-something-fails) is "
+        "failing."
     ),
     "gateway.superseded": (
         "A [second gateway](docs/reference/gateway.md#never-copy-a-gateway) writes for this "
@@ -190,9 +186,8 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     ),
     "objects.failing": (
         "The node cannot use its [object store](docs/reference/object-store.md). It still votes, "
-        "but cannot "
-        "read moved documents or attest erasures. Or the chain does not name the store yet, so no "
-        "documents move."
+        "but cannot read moved documents or attest erasures. Or the chain does not name the store "
+        "yet, so no documents move."
     ),
     "peer.other_genesis": (
         "A peer uses a different genesis file. The warning shows both fingerprints."
@@ -202,7 +197,8 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     ),
     "proposal.open": (
         "This member has not voted on an open proposal. A member that "
-        "[misses votes](docs/governance.md#suspend-members-that-do-not-vote) can be suspended."
+        "[misses votes](docs/reference/proposals.md#suspend-members-that-do-not-vote) can be "
+        "suspended."
     ),
     "proposals.not_accepted": (
         "The validators did not decide several consecutive blocks that this node proposed, for "
@@ -222,9 +218,8 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
     ),
     "supply.view_rebuilding": (
         "The [supply view](docs/reference/supply-rules.md#how-the-view-is-kept) was missing, "
-        "damaged or "
-        "from other rules. Until it is rebuilt, the scanner approves nothing, and other queries "
-        "about goods answer 503."
+        "damaged or from other rules. Until it is rebuilt, the scanner approves nothing, and other "
+        "queries about goods answer 503."
     ),
     "validator.equivocated": (
         "A validator has signed conflicting votes. The evidence, and therefore the warning, is "

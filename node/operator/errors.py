@@ -519,7 +519,8 @@ class BackupOutdated(OperatorError):
     why = "the key was replaced after the backup was made, or the backup is of another node"
     fix = (
         "make a new backup, or look for a newer one. If the node is lost and there is none, "
-        'restore this one and follow "A backup is older than a key replacement" in docs/keys.md'
+        'restore this one and follow "A backup is older than a key replacement" in '
+        "docs/reference/key-recovery.md"
     )
 
 

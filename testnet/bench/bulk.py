@@ -1,4 +1,15 @@
-"""The targets for bulk writes: their speed, their cost, and what they do to other requests."""
+"""The targets for bulk writes: their speed, their cost, and what they do to other requests.
+
+With `--bulk`, one node imports 7,000 resources, and the time includes reading and sorting them. The
+benchmark then times four requests, first idle and then while `medlock fhir import` loads as many
+again with another wallet. It divides the medians.
+
+Four nodes import patients with 70 similar resources from NDJSON files, and take the same data in
+bundles, four at a time. The index is measured as in `resources.py`.
+
+An export is timed from its first request to its last line. The job and the download each decrypt
+every record.
+"""
 
 from collections.abc import Sequence
 from itertools import cycle, islice

@@ -1,4 +1,8 @@
-"""Times a workload of several users, each of whom waits for an answer before sending again."""
+"""Times a workload of several users, each of whom waits for an answer before sending again.
+
+`--users` and `--other-users` need two idle cores. For each workload, they report the nodes' CPU
+time for a request, the rate, and the median and 99th percentile of the time until the answer.
+"""
 
 import asyncio
 import time

@@ -1,4 +1,17 @@
-"""Measures one node's FHIR API with several users, who all act as one service."""
+"""Measures one node's FHIR API with several users, who all act as one service.
+
+`--users` sends FHIR requests to one node, all as one service. Add `--database URL` to use an empty
+PostgreSQL database. The CPU time then excludes the server.
+
+- Import: Four users post 100 made-up charts of 171 resources. The other workloads use this store.
+- Wide searches: 24 searches by name, date, code, quantity and reference, with pages of 20. Most
+  span many patients.
+- Short searches: 23 common searches with 1 to 20 results, five of them about one patient
+- A page of 20 patients: One search again and again, whose 20 results are spread over the patients
+- Mix: 60% reads, 25% updates after a read, 10% creates and 5% deletes, of five types
+- Life cycle: Create nine linked resources, then read, update and delete each
+- Creates: Twice as many users create Observations.
+"""
 
 import json
 from collections.abc import Iterator, Sequence

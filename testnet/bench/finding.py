@@ -2,6 +2,11 @@
 
 Only the people who are sought are registered through FHIR. The other patients are written straight
 into the stopped gateways' indexes, because committing them would take hours.
+
+`--find-among` times ten questions to three hospitals on a network of six nodes, from the
+clinician's request to the response. That includes three commits: the question, the answers and the
+close. The people who are sought are registered through FHIR. The other patients of each hospital,
+with one visit each, are only in its index and not on the chain.
 """
 
 import os

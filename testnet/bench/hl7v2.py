@@ -1,4 +1,14 @@
-"""Measures the HL7 v2 intake with one sender, which waits for each acknowledgment."""
+"""Measures the HL7 v2 intake with one sender, which waits for each acknowledgment.
+
+One sender sends an admission and a report with five results for each of 100 patients over MLLP. It
+waits for each acknowledgment, and each message takes a block, so the commit latency limits this
+rate. Several senders work in parallel.
+
+`--hl7v2` sends one node 10,000 messages about one patient, transfers and results in turn. It then
+compares the node's CPU time for 300 further messages with that for new patients who have had 10.
+Last, it sends older messages about three visits. Each visit has 200 messages, the most that are
+replayed.
+"""
 
 import asyncio
 import time

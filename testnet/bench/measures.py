@@ -1,4 +1,11 @@
-"""Throughput, latency and recovery benchmarks. Each needs a test network with no other load."""
+"""Throughput, latency and recovery benchmarks. Each needs a test network with no other load.
+
+To measure joining, a node's chain is deleted twice. The node then catches up once by import and
+once by replaying every block. Both times include the start of the processes, which dominates on so
+short a chain. The node keeps its attachments.
+
+A chain with small blocks gains less from an import, because both ways verify every certificate.
+"""
 
 import asyncio
 import os

@@ -1,4 +1,9 @@
-"""Measures the time from a write at one hospital to a subscriber's notification at another."""
+"""Measures the time from a write at one hospital to a subscriber's notification at another.
+
+`--notifications` times 40 admissions at one hospital, from sending the write until the receiver of
+another hospital's subscription is told. Each is of a new patient, so that includes three commits:
+the write, the access and the key grant.
+"""
 
 import asyncio
 import json

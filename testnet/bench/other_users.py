@@ -1,4 +1,9 @@
-"""Measures the other interfaces with several users, each on a small and a large input."""
+"""Measures the other interfaces with several users, each on a small and a large input.
+
+`--other-users` times HL7 v2 senders, scans, EPCIS events, `$summary` and patients' apps on one
+node. On four nodes, it times the first read of a whole record at another hospital, and `$match`.
+All but the scans have a small and a large input.
+"""
 
 import asyncio
 import json

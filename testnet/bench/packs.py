@@ -1,4 +1,14 @@
-"""Measures the scanner and a rebuild of the supply view among many packs, on one real node."""
+"""Measures the scanner and a rebuild of the supply view among many packs, on one real node.
+
+`--packs-among` starts a network of one node, which belongs to a hospital. A manufacturer
+commissions the packs in lots of 40,000, packs 40 in a case and 25 cases on a pallet, and ships each
+pallet. The hospital receives it. That makes 29 events for each 1,000 packs.
+
+The benchmark then scans about one in 170 packs over HTTP, one after another, and fails unless all
+may be dispensed. It deletes the view while the node runs, and measures the time until a new one has
+every block. That includes up to a second until the node notices. It then checks the same packs
+again.
+"""
 
 import asyncio
 import os

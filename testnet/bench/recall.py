@@ -1,4 +1,10 @@
-"""Measures `medlock supply recall patients` on a test network, from its start to its exit."""
+"""Measures `medlock supply recall patients` on a test network, from its start to its exit.
+
+`--recall-among` runs `medlock supply recall patients` with a list of patients, of whom one in 250
+received a dose. It runs the command again after those patients have been registered with an
+Immunization, which adds a logged read for each. It reports both times, and the peak memory of the
+command and of the node's own process.
+"""
 
 import asyncio
 import json

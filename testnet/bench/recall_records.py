@@ -1,4 +1,9 @@
-"""Measures the search for a recalled lot in an index whose records all name goods."""
+"""Measures the search for a recalled lot in an index whose records all name goods.
+
+`--recall-records` searches an encrypted index in a new process, without the chain, HTTP or logged
+reads. Every record names goods. One in 1,000 has the recalled lot, and one in 100 is a device with
+a serial number and no GTIN, which every recall must look up.
+"""
 
 import os
 import tempfile

@@ -1,6 +1,11 @@
 """Times the web app in Chromium, until it shows a record's first allergy and until it shows all.
 
 Each page is opened in a new browser profile, so the times include loading the app and signing in.
+
+`--browser` opens records of 100 and 10,000 entries in Chromium, as the patient and as a clinician.
+It reports the time until the page shows the first allergy, and until it has decrypted the whole
+record. Each page starts with an empty cache, so the times include loading the web app and signing
+in. The script installs Playwright, and needs `chromium` or `chromium-headless-shell` on the `PATH`.
 """
 
 import datetime as dt

@@ -1,4 +1,12 @@
-"""Measures a hospital with two replicas behind HAProxy, in a network of four validators."""
+"""Measures a hospital with two replicas behind HAProxy, in a network of four validators.
+
+`--replicas` needs HAProxy, and runs four validators. Eight users search 20 patients' Observations,
+first at one node and then in turn at two replicas. The CPU time is that of the hospital's nodes.
+
+Then one client writes, one searches and one sends HL7 v2, through the shipped configuration without
+TLS. Each repeats a request until it succeeds. Each replica in turn is killed and restarted, and
+then frozen and resumed. The figures are each client's longest wait.
+"""
 
 import subprocess
 from collections.abc import AsyncIterator, Sequence

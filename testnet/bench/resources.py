@@ -1,4 +1,11 @@
-"""Measures the writes, startup, memory and searches of a gateway database with many resources."""
+"""Measures the writes, startup, memory and searches of a gateway database with many resources.
+
+`--resources-to` fills a gateway's index with synthetic resources, without the chain or HTTP. It
+measures 20 commits of 420 resources at the start and at the end, and then 21 searches.
+
+Add `--database URL` to use an empty PostgreSQL database, in which it leaves its tables. The bytes
+are then those of the server's write-ahead log, and the CPU time excludes the server.
+"""
 
 import os
 import tempfile

@@ -1,4 +1,10 @@
-"""Measures how a FHIR search for one patient slows down as their record or access log grows."""
+"""Measures how a FHIR search for one patient slows down as their record or access log grows.
+
+On a network of one node, the benchmark alternates between two patients' searches. One search is
+`AllergyIntolerance?patient=…`, with one match, and the other is `AuditEvent?patient=…&_count=20`.
+The records are already indexed (search limits). The caller is their author, and a repeated search
+commits no new access log entry.
+"""
 
 import os
 from collections.abc import Awaitable, Callable

@@ -1,4 +1,12 @@
-"""Measures how long a test waits for a new `LocalNetwork`."""
+"""Measures how long a test waits for a new `LocalNetwork`.
+
+`--startup` measures the time from an empty directory until a four-node `medlock.LocalNetwork` has
+committed its first FHIR write, as the median of three networks.
+
+Most of that time goes to the imports of the four Python processes. Without cached bytecode, each
+process must also compile every module. pip creates the cache when it installs a package, but uv
+needs `--compile-bytecode`.
+"""
 
 import time
 from statistics import median

@@ -1,4 +1,14 @@
-"""Measures the stock list and alerts of a member with 10,000 lots, from the view's file to JSON."""
+"""Measures the stock list and alerts of a member with 10,000 lots, from the view's file to JSON.
+
+`--expired-lots` measures the CPU time from the view's file to the JSON response, without a node, as
+the median of five rounds. The member has 10,000 lots of 1,000 products, and has given 28,000 doses
+in the last 28 days. Each request adds up the daily use from those doses. The stock list's target
+was set for a list without that work.
+
+Neither the stock list nor the alerts read other members' lots. Alerts do visit all suspect reports,
+recalls and open deliveries, and the withdrawals of the last 30 days. They also skip over other
+members' findings.
+"""
 
 import statistics
 import tempfile

@@ -1,4 +1,8 @@
-"""Measures the bytes per record on nodes that do and do not copy other members' patient records."""
+"""Measures the bytes per record on nodes that do and do not copy other members' patient records.
+
+The benchmark writes FHIR bundles of 70 small resources to a new network of two nodes, and then
+searches each patient's records.
+"""
 
 import asyncio
 import os

@@ -1,4 +1,12 @@
-"""Measures the capture of a truckload through the gateway, on a network of its own."""
+"""Measures the capture of a truckload through the gateway, on a network of its own.
+
+`--truckload` posts one XML file that commissions, packs and ships 40,000 packs in 1,000 cases to a
+new four-node network. It measures the time until the job ends, which is after the view has judged
+every event. It then checks the shipment file and receives the pallets.
+
+The memory of a node and its view is the sum of the two processes' peaks. It excludes the operating
+system's file cache, and the third process that runs parked facts on a copy of the view.
+"""
 
 import asyncio
 import json

@@ -255,6 +255,7 @@ def test_another_project_runs_every_example_of_the_testing_guide(
 ) -> None:
     """The commands of the guide's CI workflow run its Python examples and the README's test."""
     guide = examples(TESTING)
+    guide["python"] += examples(ROOT / "docs" / "reference" / "test-examples.md")["python"]
     assert guide.keys() == {"python", "sh", "yaml"}, "every kind of example must be run here"
     files = {code.splitlines()[0].removeprefix("# "): code for code in guide["python"]}
     (readme,) = examples(ROOT / "README.md")["python"]

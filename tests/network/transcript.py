@@ -22,7 +22,7 @@ RUNBOOK_PAGES = (
     "reference/runbooks.md",
     "reference/disasters.md",
     "reference/lost-quorum.md",
-    "upgrades.md",
+    "reference/upgrade-from-rc1.md",
 )
 
 

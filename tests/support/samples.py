@@ -1,4 +1,4 @@
-"""Third-party FHIR, EPCIS and HL7 v2 files. docs/contributing.md lists their sources.
+"""Third-party FHIR, EPCIS and HL7 v2 files. docs/internals/testing.md lists their sources.
 
 They are read from `MEDLOCK_TEST_DATA`, by default `../shared/data`. A test that needs them uses the
 `fhir`, `epcis` or `hl7v2` fixture, which makes it `long`.
@@ -24,7 +24,7 @@ def missing(folder: Path) -> str:
     """Returns what to tell the user if `folder` is missing or empty."""
     return (
         f"test data not found: {folder}. Set {PATH_VARIABLE} to the folder that "
-        '"Third-party test data" in docs/contributing.md describes.'
+        '"Third-party test data" in docs/internals/testing.md describes.'
     )
 
 

@@ -183,6 +183,7 @@ def commands_of_the_pages() -> list[list[str]]:
     pages = (
         "reference/membership.md",
         "governance.md",
+        "reference/proposals.md",
         "reference/checkpoints.md",
         "reference/custodians.md",
     )

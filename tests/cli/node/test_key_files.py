@@ -27,6 +27,7 @@ from tests.ledger.harness import record_of
 from tests.support.installation import init_options, store_passphrase
 from tests.support.randomness import random_bytes
 
+KEY_PAGES = ("keys.md", "reference/key-recovery.md")
 REPLACED_BY = {
     "administrator.wallet signing_seed": "principal rotate-key",
     "administrator.wallet encryption_keys": "principal rotate-key",
@@ -97,7 +98,8 @@ def secrets_of(node: Path) -> dict[str, object]:
 
 def test_every_secret_has_a_documented_command_that_replaces_it(node: Path) -> None:
     assert secrets_of(node).keys() == REPLACED_BY.keys()
-    guide = (Path(__file__).parents[3] / "docs" / "keys.md").read_text("utf-8")
+    pages = (Path(__file__).parents[3] / "docs" / page for page in KEY_PAGES)
+    guide = "".join(page.read_text("utf-8") for page in pages)
     for command in REPLACED_BY.values():
         name, _, option = command.partition(" --")
         assert not option or option in [each.name for each in COMMANDS[name].params]

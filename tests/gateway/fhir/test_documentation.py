@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+from docs.generated.gateway_codes import FHIR, codes_in
+
 ROOT = Path(__file__).parents[3]
 PAGE = "".join(page.read_text() for page in sorted(ROOT.glob("docs/**/fhir*.md")))
 CODE = re.compile(r'"((?:fhir|bundle|consent|condition|reference|json)\.[a-z_0-9]+)"')
@@ -13,9 +15,10 @@ def test_documents_every_error_code() -> None:
         *(ROOT / "gateway" / "fhir").glob("*.py"),
         ROOT / "chain" / "exact_json.py",
     ]
+    listed = codes_in(FHIR)
     for source in sources:
         for code in CODE.findall(source.read_text()):
-            assert f"`{code}`" in PAGE, code
+            assert code in listed or f"`{code}`" in PAGE, code
 
 
 def test_documents_every_medlock_urn() -> None:
