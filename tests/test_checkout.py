@@ -22,7 +22,9 @@ def run(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     [
         ("client.py", "program.py", USE_CLIENT),
         ("client.py", "client.py", USE_CLIENT),
-        ("ledger.py", "program.py", USE_CLIENT),
+        ("supply.py", "program.py", USE_CLIENT),
+        ("supply.py", "supply.py", USE_CLIENT),
+        ("node.py", "node.py", USE_NETWORK),
         ("node.py", "program.py", USE_NETWORK),
         ("node.py", "program.py", "import medlock.simulation\n"),
     ],
