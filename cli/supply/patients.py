@@ -57,7 +57,10 @@ _STEPS: Final = {
     "removing": "removed",
 }
 GAPS: Final = {
-    "behind": "a node or replica is cut off, or has yet to capture or judge some events; try later",
+    "behind": (
+        "this node is cut off, a replica is down, or some events have yet to be captured or "
+        "judged; try again later"
+    ),
     "changed": "the matching records changed during the search; try again",
     "events": "your dispensing events were not read in full ({cause}); try again",
     "handover": "a former member's keys are unavailable, so its events were not read; search its "
