@@ -209,6 +209,7 @@ async def test_an_erasure_reaches_the_inbox_on_the_chain(member: Member, replica
     await member.add()
     await inbox_entry(member)
     (anna,) = await member.ward(0).people("Patient")
+    await member.settle()  # A replica that has yet to index her would warn of her lost numbers.
     if replica == "was removed":
         await member.stop(1, destroy=True)
         await member.running[0].gateway.replicas.listing.remove(1)
