@@ -107,37 +107,8 @@ class CommandNode(Solo):
     gateway: Gateway
 
     def status(self) -> dict[str, Any]:
-        stored = self.store.tip()
-        assert stored is not None
         return super().status() | {
-            "chain_id": self.genesis.chain_id,
-            "genesis_hash": self.genesis.hash.hex(),
-            "block_hash": stored.header.hash.hex(),
-            "state_root": stored.header.state_root.hex(),
-            "timestamp_ms": stored.header.timestamp_ms,
-            "view": 0,
-            "phase": "normal",
-            "primary": ME,
-            "validators": [ME],
-            "quorum": 1,
-            "peers": [],
-            "mempool": {"transactions": 0, "bytes": 0},
-            "evidence": 0,
-            "equivocators": [],
-            "vote_override": None,
-            "attachments_missing": 0,
-            "objects_backlog": 0,
-            "supply_view": {"state": "following", "height": stored.header.height, "parked": 0},
-            "disk": None,
-            "syncing": False,
-            "caught_up": True,
-            "validator_removal": None,
-            "version": "test",
-            "native_library": False,
             "reasons": [],
-            "warnings": [],
-            "rules": {"version": 1, "activation": None, "nodes": []},
-            "tables": [],
             "epcis_policy": "binding" if self.gateway.supply.binding else "recording",
             "epcis_visibility": self.gateway.supply.visibility,
             "gateway": {"failures": self.gateway.failures.document()},

@@ -15,7 +15,7 @@ def test_evidence_names_the_member_and_both_votes(cli: SupplyCommands) -> None:
         SignedVote("hospital-b", Prepare(7, 1, each), BLANK_SIGNATURE)
         for each in (b"x" * 32, b"y" * 32)
     ]
-    node.evidence = (VerifiedEvidence(Evidence(*votes), bytes(32)),)
+    node.evidence = (VerifiedEvidence(Evidence(*votes), node.consortium.validator.public),)
     try:
         text = cli.output("node", "evidence", "--as", "hospital-a")
         (found,) = cli.ok("node", "evidence", "--as", "hospital-a")["evidence"]

@@ -10,7 +10,7 @@ from contextvars import copy_context
 from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, ClassVar, cast
+from typing import Any, ClassVar
 
 from prometheus_client import CollectorRegistry
 
@@ -381,10 +381,41 @@ class Solo:
     def status(self) -> NodeStatus:
         stored = self.store.tip()
         assert stored is not None
-        reasons = [each.document() for each in self.reasons()]
-        return cast(
-            "NodeStatus", {"node": self.me, "height": stored.header.height, "reasons": reasons}
-        )
+        return {
+            "chain_id": self.genesis.chain_id,
+            "genesis_hash": self.genesis.hash.hex(),
+            "node": self.me,
+            "height": stored.header.height,
+            "block_hash": stored.header.hash.hex(),
+            "state_root": stored.header.state_root.hex(),
+            "timestamp_ms": stored.header.timestamp_ms,
+            "view": 0,
+            "phase": "normal",
+            "primary": self.me,
+            "validators": [self.me],
+            "quorum": 1,
+            "peers": [],
+            "mempool": {"transactions": 0, "bytes": 0},
+            "evidence": 0,
+            "equivocators": [],
+            "vote_override": None,
+            "attachments_missing": 0,
+            "objects_backlog": 0,
+            "supply_view": {"state": "following", "height": stored.header.height, "parked": 0},
+            "disk": None,
+            "syncing": False,
+            "caught_up": True,
+            "validator_removal": None,
+            "reasons": [each.document() for each in self.reasons()],
+            "warnings": [],
+            "rules": {"version": 1, "activation": None, "nodes": []},
+            "tables": [],
+            "epcis_policy": "binding",
+            "epcis_visibility": "consortium",
+            "gateway": None,
+            "version": "test",
+            "native_library": False,
+        }
 
     def consensus(self) -> dict[str, Any]:
         return {"view": 0}
