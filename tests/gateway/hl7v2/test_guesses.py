@@ -317,6 +317,7 @@ async def test_an_entry_does_not_keep_what_was_erased(ward: Ward) -> None:
     await ward.accept(adt("A31", 1, pid(), "", PENICILLIN))
     (allergy,) = await ward.stored("AllergyIntolerance")
     await erase(ward.harness, anna, bytes.fromhex(allergy["id"]))
+    await ward.harness.settled()
     assert await ward.send(adt("A31", 2, named("Nancy"), "", PENICILLIN)) == "AA hl7v2.erased"
     assert (await doubts(ward), await listed(ward, "content")) == (["hl7v2.erased"], ["erased"])
 

@@ -64,5 +64,6 @@ async def test_a_correction_of_an_erased_dose_replaces_no_other(ward: Ward) -> N
     patient = await merged(ward)
     (own,) = (it for it in await ward.stored("Immunization") if it["lotNumber"] == "L2")
     await erase(ward.harness, patient, bytes.fromhex(own["id"]))
+    await ward.harness.settled()
     assert await ward.send(dose(5, "1", "L3", "2", "U")) == "AA hl7v2.kept_both"
     assert await lots(ward) == ["L1", "L3"]

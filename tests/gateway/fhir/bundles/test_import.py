@@ -683,6 +683,7 @@ async def test_import_shares_nothing_that_may_describe_a_patient(importer: Impor
         assert counts == {outcome: len(shared + lines), "rejected": 5, "unresolved": 2}
     owners = Counter(each[:16] for each in importer.versions())
     assert owners[importer.harness.a.gateway.chain.owner] == len(shared)
+    await importer.harness.settled()
     assert len((await importer.harness.b.get("/Location", who="service")).resources) == 2
 
 
