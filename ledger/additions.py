@@ -18,7 +18,7 @@ from ledger.schema.consortium import GatewayStore
 from ledger.schema.discovery import DiscoveryAction, DiscoveryAsk
 from ledger.schema.fields import BasisKind, Deferred
 from ledger.schema.goods import EventStrike
-from ledger.schema.quality import RecallMatch
+from ledger.schema.quality import RecallAcknowledge, RecallMatch
 
 ADDITIONS: Final[dict[int, tuple[object, ...]]] = {
     2: (
@@ -35,7 +35,12 @@ ADDITIONS: Final[dict[int, tuple[object, ...]]] = {
         (AccessLog, "user"),
         (ProxyAppoint, "except_restricted"),
     ),
-    3: ((DiscoveryAsk, "user"), GatewayStore, (Deferred, "replica")),
+    3: (
+        (DiscoveryAsk, "user"),
+        GatewayStore,
+        (Deferred, "replica"),
+        (RecallAcknowledge, "incomplete"),
+    ),
 }
 """What each rules version after the first adds: a member of a union, such as an action, as its
 class; a field or parameter as `(class, name)`; and a value of a `Literal` as `(Role, value)`."""

@@ -224,6 +224,11 @@ def _ask(question: str, cause: str, fix: str, *, default: bool) -> bool:
 @click.option(
     "--notified", type=_COUNT, default=0, help="Number of patients that you have notified."
 )
+@click.option(
+    "--incomplete",
+    is_flag=True,
+    help="Say that some patients may still be unknown, so that the recall keeps waiting for you.",
+)
 @member_command
 def acknowledge(invocation: Invocation, recall: bytes, **report: Any) -> None:
     """Report how much of the recalled goods you still hold, and how much you have dispensed.
@@ -231,7 +236,8 @@ def acknowledge(invocation: Invocation, recall: bytes, **report: Any) -> None:
     A later report replaces an earlier one.
     """
     totals = as_totals(report["held"], "--held"), as_totals(report["dispensed"], "--dispensed")
-    action = RecallAcknowledge(recall, *totals, report["resolved"], report["notified"])
+    patients = report["resolved"], report["notified"]
+    action = RecallAcknowledge(recall, *totals, *patients, incomplete=report["incomplete"])
     made = invocation.run(lambda session: session.submit(action, recall=recall, **report))
     print_document(made, f"recall acknowledged at height {made['height']}")
 
@@ -324,7 +330,9 @@ def _progress_row(progress: dict[str, Any]) -> tuple[object, ...]:
     if reported is None:
         return (*known, "not yet", "-", "-", "-")
     acknowledged = format_time(reported["acknowledged_ms"])
-    if progress["awaited"]:
+    if reported["incomplete"]:
+        acknowledged += " (incomplete)"
+    elif progress["awaited"]:
         acknowledged += " (outdated)"
     return (
         *known,

@@ -1,8 +1,6 @@
 """`medlock supply stock`, `count` and `notice`: days of supply, stock counts, needs and offers."""
 
-import csv
 import datetime as dt
-import io
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -17,7 +15,6 @@ from cli.error_mapping import rejection_error
 from cli.output import (
     column_table,
     format_time,
-    one_line,
     print_content,
     print_document,
     print_progress,
@@ -30,31 +27,21 @@ from cli.supply.formatting import NOT_CURRENT, as_class, as_totals, print_goods,
 from client import endpoints
 from client.models.stock import GroupStock, Notice, StockRow
 from client.models.supply import Holder, LotHolders
+from client.supply.stock_table import (
+    CSV_ENCODING,
+    FIGURES,
+    TITLES,
+    figures_of,
+    number_text,
+    stock_lines,
+    to_csv,
+)
 from ledger.schema.stock import NOTICE_DAYS_MAX, NOTICE_TEXT_MAX, NoticeKind, NoticePost
 from ledger.supply.amounts import amount_of, millionths
 from node.operator.errors import InvalidArgument
 from supply.view.facts import ONE
 
-_FIGURES: Final = (
-    *("name", "unit", "usable", "held", "on the way"),
-    *("daily use", "days of supply", "will expire unused"),
-)
 _LOTS: Final = ("lot", "name", "unit", "expires", "in hand", "usable", "will expire unused")
-
-
-def _number(value: float | None) -> str:
-    return "" if value is None else f"{value:.6f}".rstrip("0").rstrip(".")
-
-
-def _figures(row: StockRow) -> tuple[str, ...]:
-    unit = row.unit or ("doses" if row.id == row.group else "packs")
-    estimates = (row.use_per_day, row.days_of_supply, row.will_expire)
-    rounded = [
-        None if estimate is None else round(estimate, 3 if row.unit else 1)
-        for estimate in estimates
-    ]
-    name = f"{row.name} and equivalents" if row.id == row.group else row.name
-    return name, unit, *map(_number, (row.usable, row.held, row.on_the_way, *rounded))
 
 
 def _expiry(expires_ms: int | None) -> str:
@@ -66,24 +53,10 @@ def _expiry(expires_ms: int | None) -> str:
 
 def _lot_lines(rows: Sequence[StockRow]) -> Iterator[tuple[str, ...]]:
     for row in rows:
-        name, unit, *_ = _figures(row)
+        name, unit, *_ = figures_of(row)
         for lot in row.lots:
-            figures = map(_number, (lot.in_hand, lot.usable, round(lot.will_expire, 1)))
+            figures = map(number_text, (lot.in_hand, lot.usable, round(lot.will_expire, 1)))
             yield lot.id, name, unit, _expiry(lot.expires_ms), *figures
-
-
-def _csv(rows: Sequence[Sequence[str]]) -> str:
-    """Formats `rows` as CSV. A cell that starts like a formula gets a leading quote, so that
-    spreadsheets do not run it."""
-    text = io.StringIO()
-    csv.writer(text, lineterminator="\n", quoting=csv.QUOTE_ALL).writerows(
-        [
-            f"'{cell}" if cell.startswith(("=", "+", "-", "@")) else cell
-            for cell in map(one_line, row)
-        ]
-        for row in rows
-    )
-    return text.getvalue()
 
 
 @click.command()
@@ -105,16 +78,15 @@ async def stock(session: Session, *, expiring: int | None, lot: str | None, as_c
     assume that lots are used in order of expiry, and are empty if there was no use.
     """
     found = await session.api.get(endpoints.STOCK, expiring=expiring, lot=lot)
-    titles: tuple[str, ...] = ("product or group", *_FIGURES)
-    rows = [(row.id, *_figures(row)) for row in found.rows]
+    titles, rows = TITLES, stock_lines(found.rows)
     if expiring is not None or lot:
         titles, rows = _LOTS, list(_lot_lines(found.rows))
     if not as_csv or wants_json():
         print_document(to_document(found), table(titles, rows, empty="no such stock"))
     elif sys.stdout.isatty():
-        print_document(to_document(found), _csv([titles, *rows]).rstrip("\n"))
-    else:  # Without a byte order mark, Excel on Windows does not read the file as UTF-8.
-        print_content(_csv([titles, *rows]).encode("utf-8-sig"))
+        print_document(to_document(found), to_csv([titles, *rows]).rstrip("\n"))
+    else:
+        print_content(to_csv([titles, *rows]).encode(CSV_ENCODING))
     if not (found.current or wants_json()):
         print_progress(NOT_CURRENT)  # Standard output may be CSV.
 
@@ -122,8 +94,10 @@ async def stock(session: Session, *, expiring: int | None, lot: str | None, as_c
 def group_text(found: GroupStock) -> str:
     """Formats the API response `found` as text: each member's stock of a group of interchangeable
     products, then the needs, offers and shortages that members have posted for them."""
-    rows = [(row.organization, row.id, *_figures(row)) for row in found.rows if row.id != row.group]
-    holders = table(("who", "product", *_FIGURES), rows, empty="no member has any stock")
+    rows = [
+        (row.organization, row.id, *figures_of(row)) for row in found.rows if row.id != row.group
+    ]
+    holders = table(("who", "product", *FIGURES), rows, empty="no member has any stock")
     return f"{holders}\n{_notices_text(found.notices)}"
 
 
@@ -181,14 +155,16 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
         difference = (_in_hand(after, member) - _in_hand(before, member)) / ONE
         result |= {"in_hand": in_hand, "current": after.current}
         text = f"{_change_text(difference)} at height {done['height']}"
-        text += f"; the stock is {_number(in_hand)}"
+        text += f"; the stock is {number_text(in_hand)}"
     else:
         difference = (counted - _in_hand(before, member)) / ONE
-        text = f"only recorded a difference of {_number(abs(difference))} (gateway.epcis_policy)"
+        text = (
+            f"only recorded a difference of {number_text(abs(difference))} (gateway.epcis_policy)"
+        )
         text += f" at height {done['height']}"
     if on_the_way:
         text += (
-            f"\n{_number(on_the_way)} are on the way to you. If you have counted these, record "
+            f"\n{number_text(on_the_way)} are on the way to you. If you have counted these, record "
             "their receipt first, and then count again."
         )
     print_named(result | {"difference": difference}, f"{lot}: {text}", dict(before.product_names))
@@ -196,8 +172,8 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
 
 def _change_text(difference: float) -> str:
     if difference < 0:
-        return f"wrote off {_number(-difference)}"
-    return f"added {_number(difference)}" if difference else "changed nothing"
+        return f"wrote off {number_text(-difference)}"
+    return f"added {number_text(difference)}" if difference else "changed nothing"
 
 
 def _in_hand(found: LotHolders, member: str | None) -> int:
@@ -288,7 +264,7 @@ def _notices_text(notices: Sequence[Notice]) -> str:
         by="organization",
         goods="subject",
         name="name",
-        quantity=lambda row: f"{_number(row['quantity'])} {row['unit']}".strip(),
+        quantity=lambda row: f"{number_text(row['quantity'])} {row['unit']}".strip(),
         until="until_ms",
         text="text",
     )

@@ -31,8 +31,9 @@ class RecallProgress(Record, frozen=True):
     to patients. Each has one total per unit of measure, where `""` means pieces. `dispensings`
     counts the times that a patient received any of the goods. `acknowledgment` is null until the
     organization confirms the recall. `awaited` is true while an open recall waits for its first
-    answer, or for another because its list has grown. Medical records count at once for the
-    organization's own staff at its own node, and otherwise once its gateway has said so.
+    answer, or for another because the last was incomplete or the list has grown. Medical records
+    count at once for the organization's own staff at its own node, and otherwise once its gateway
+    has said so.
     """
 
     organization: MemberId

@@ -1,6 +1,6 @@
 """Responses about stock, and about needs, offers and shortages."""
 
-from typing import Final
+from typing import Final, Literal
 
 from chain.codec import Record
 from chain.types import Height, MemberId, Milliseconds, Unsigned
@@ -12,11 +12,26 @@ LOW_DAYS: Final = 7
 """Stock is low if it lasts for fewer days than this."""
 
 
+class HeldAmount(Record, frozen=True):
+    """A `quantity` of stock that is not usable. Its `reason` is the most serious hold on its lot,
+    or else on its pack or container, or one of these:
+
+    - `reported`: an event has reported a problem with it, such as damage
+    - `unbacked`: more was received than was shipped
+    - `spoiled`: it has a hold that no lift ends, such as a temperature excursion
+    - `disputed`: it is unclear who has these packs
+    - `bad_input`: these packs were made from goods with a problem
+    """
+
+    reason: Literal[Hold, "reported", "unbacked", "spoiled", "disputed", "bad_input"]
+    quantity: float
+
+
 class StockLot(Record, frozen=True):
     """A lot in an organization's stock. `holds` are the quality holds on the whole lot.
     `will_expire` is how much of the `usable` quantity is expected to expire unused. It is
     `liftable` if the organization can end a hold on it with `quarantine.lift`. `on_the_way` has
-    been shipped to the organization, and not yet received.
+    been shipped to the organization, and not yet received. `held_for` divides what is not usable.
 
     A lot with nothing `in_hand` is listed for 28 days after a count has missed some of it.
     """
@@ -29,6 +44,7 @@ class StockLot(Record, frozen=True):
     will_expire: float
     liftable: bool = False
     on_the_way: float = 0
+    held_for: tuple[HeldAmount, ...] = ()
 
 
 class StockRow(Record, frozen=True):
@@ -37,7 +53,7 @@ class StockRow(Record, frozen=True):
     For a product, `id` is `01/GTIN`. For a group, `id` equals `group`, and `name` is that of one
     of its products, preferably one in use. Quantities are in `unit`. If `unit` is empty, a product
     is counted in packs and a group in doses, and `doses` is the number of doses in a pack. `held`
-    is the stock that is unusable because it is on hold, recalled or expired.
+    is the stock that is unusable because it is on hold, recalled or expired. `held_for` divides it.
 
     `use_per_day` is the use in the last 28 days, divided by the days on which there was stock.
     `days_of_supply` is how long the stock lasts if lots are used in order of expiry, or null if
@@ -63,6 +79,7 @@ class StockRow(Record, frozen=True):
     lots: tuple[StockLot, ...]
     projection: tuple[tuple[float, float], ...]
     lot_ids: tuple[ItemClass, ...] = ()
+    held_for: tuple[HeldAmount, ...] = ()
 
     @property
     def is_total(self) -> bool:

@@ -314,6 +314,7 @@ class WaitingEvent(Record, frozen=True):
     The event is `recorded` on the chain with this `number`. `code` and `detail` say why it waits,
     and `goods` names the item or lot concerned, if any. With the code `supply.behind`, the node has
     not judged it yet, and `until_ms` is null. `caller` has sent it, in the capture `job` if any.
+    `amount` is the quantity of `goods` that it names.
 
     The code `capture.queued` marks the first of a job's `events` that are not on the chain yet, for
     example during an outage. Their `until_ms` and `number` are null.
@@ -331,3 +332,4 @@ class WaitingEvent(Record, frozen=True):
     caller: PrincipalId
     until_ms: Milliseconds | None
     number: EventNumber | None = None
+    amount: tuple[Amount, ...] = ()

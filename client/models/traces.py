@@ -8,7 +8,7 @@ from chain.codec import Record
 from chain.types import Height, Unsigned
 from client.models.paging import GoodsReport
 from ledger.schema.goods import EventEntry, EventNumber
-from ledger.schema.supply_fields import Reading
+from ledger.schema.supply_fields import Amount, Reading
 
 
 class Step(Record, frozen=True):
@@ -17,6 +17,10 @@ class Step(Record, frozen=True):
 
     Temperature `readings` are listed only for the traced goods, not for their inputs or outputs.
     `findings` are the codes of all that does not add up about the event, for any of its goods.
+
+    A lot's step has the `amount` that the event states, or else that it has moved, and the `stock`
+    that the event's organization had afterward. Both have one total for each unit. `stock` is null
+    for an item, and for an error declaration.
     """
 
     number: EventNumber
@@ -25,6 +29,8 @@ class Step(Record, frozen=True):
     event: EventEntry
     readings: tuple[Reading, ...] = ()
     findings: tuple[str, ...] = ()
+    amount: tuple[Amount, ...] = ()
+    stock: tuple[Amount, ...] | None = None
 
 
 class Leg(Record, frozen=True):

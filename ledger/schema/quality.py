@@ -50,6 +50,7 @@ class RecallAcknowledge(Record, frozen=True, tag="recall.acknowledge"):
 
     `held` and `dispensed` are the recalled quantities that it still has and has dispensed.
     `resolved` and `notified` count the affected patients that it has identified and notified.
+    If it is `incomplete`, some patients may still be unknown, and the recall waits for another.
 
     Sender: any staff except devices.
     """
@@ -59,6 +60,7 @@ class RecallAcknowledge(Record, frozen=True, tag="recall.acknowledge"):
     dispensed: Totals
     resolved: Count
     notified: Count
+    incomplete: bool = False
 
 
 class RecallMatch(Record, frozen=True, tag="recall.match"):
@@ -223,6 +225,7 @@ class AcknowledgmentEntry(Record, frozen=True):
     acknowledged_ms: Milliseconds
     events: Unsigned
     covered: Unsigned
+    incomplete: bool = False
 
 
 class MatchEntry(Record, frozen=True):

@@ -154,6 +154,7 @@ def acknowledge(request: Request, action: RecallAcknowledge) -> None:
         acknowledged_ms=request.block.timestamp_ms,
         events=count_events(request.state),
         covered=recall.covered,
+        incomplete=action.incomplete,
     )
     ACKNOWLEDGMENT.put(request.state, action.recall, request.author, entry=entry)
 

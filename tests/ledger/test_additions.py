@@ -17,7 +17,7 @@ from ledger.switch import RETIRED_VERSION
 from ledger.versions import RULE_SETS
 
 Color = Literal["red", "blue"]
-FINGERPRINTS = {1: "d23e75ba0ab3bb69", 2: "31f4dc63ca8dc779", 3: "66549a8b8d6e8bb2"}
+FINGERPRINTS = {1: "d23e75ba0ab3bb69", 2: "31f4dc63ca8dc779", 3: "bb71a5629d0ecfcf"}
 """Identifies the input that each rules version decodes. A released entry must never change."""
 
 

@@ -11,13 +11,16 @@ from gateway.core.chain import Chain
 from gateway.epcis.service.jobs import Job
 from gateway.epcis.service.supply import Supply
 from ledger.codes import explanation_of
+from ledger.schema.supply_fields import Amount
 from ledger.state import decoded
 from ledger.supply import lookups
+from ledger.supply.amounts import totals_of
 from ledger.supply.events.numbers import count_events
 from node.api.routes.findings import waits_until_ms
 from node.api.server.paging import to_page
 from storage.protocols import StateSnapshot
 from supply.epcis.facts import step_of
+from supply.view.answers.balances import stated_amount
 from supply.view.answers.findings import findings_since, outcome_of, parked_events
 from supply.view.snapshot import Snapshot
 
@@ -30,6 +33,7 @@ class _Reason(NamedTuple):
     detail: str
     goods: str = ""
     until_ms: int | None = None
+    amount: tuple[Amount, ...] = ()
 
 
 async def unsettled_events(
@@ -72,7 +76,9 @@ def _awaiting_others(
         if until_ms is not None and finding.event not in seen:
             seen.add(finding.event)
             detail = explanation_of(Rejected(finding.code)).rule
-            yield finding.event, _Reason(finding.code, detail, finding.subject, until_ms)
+            event = snapshot.chain_event(finding.event)
+            amount = totals_of(stated_amount(snapshot, event, finding.subject)) if event else ()
+            yield finding.event, _Reason(finding.code, detail, finding.subject, until_ms, amount)
 
 
 def _unjudged(snapshot: Snapshot, state: StateSnapshot, member: str) -> Iterator[int]:
@@ -120,6 +126,7 @@ async def _event_rows(
                     caller=caller,
                     until_ms=reason.until_ms,
                     number=number,
+                    amount=reason.amount,
                 )
             )
         return found

@@ -1,20 +1,26 @@
 """Describes an item's present state, and the history of an item or lot."""
 
+from collections.abc import Iterator, Sequence
 from typing import Final
+
+from msgspec.structs import replace
 
 from client.models import traces as models
 from client.models.supply import ItemDetails, NumberedEvent
 from ledger.state import ScannedState, StateReader
+from ledger.supply.amounts import totals_of
 from ledger.supply.devices import device_to_attach
-from ledger.supply.naming import gtin_of
+from ledger.supply.naming import gtin_of, is_class
 from node.api.goods.responses import contents, event_entry, hold_reasons, shipment_of
 from node.api.routes.supply_parameters import ActionAt
 from storage.protocols import StateSnapshot
 from supply.view.answers import causes, deliveries, item_states, traces
+from supply.view.answers.balances import Balances
 from supply.view.answers.findings import outcome_of
 from supply.view.answers.histories import Entry, latest_events
 from supply.view.answers.labels import voucher_of
 from supply.view.answers.orders import Orders, in_force
+from supply.view.facts import Event
 from supply.view.rules.goods import Unmade
 from supply.view.rules.lots import item_expiry
 from supply.view.rules.tree import Location
@@ -111,8 +117,23 @@ def trace_of(
     for leg in found.legs:
         with_readings = action_at if leg.way == "itself" else None
         steps = tuple(_step(entry, snapshot, state, with_readings) for entry in leg.entries)
+        if is_class(leg.subject):
+            steps = tuple(_with_balances(snapshot, leg, steps))
         legs.append(models.Leg(leg.subject, leg.way, leg.of, steps, leg.cut))
     return models.Trace(tuple(legs), found.cut, found.after)
+
+
+def _with_balances(
+    snapshot: Snapshot, leg: traces.Leg, steps: Sequence[models.Step]
+) -> Iterator[models.Step]:
+    balances = Balances(snapshot, leg.subject)
+    for entry, step in zip(leg.entries, steps, strict=True):
+        fact = snapshot.fact(entry.number)
+        if isinstance(fact, Event):
+            amount, stock = balances.of(fact)
+            yield replace(step, amount=totals_of(amount), stock=totals_of(stock))
+        else:
+            yield step
 
 
 def _step(

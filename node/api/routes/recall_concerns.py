@@ -82,4 +82,6 @@ class RecallConcerns:
         # This counts at the member's own node too, which must know that the others wait for it.
         if has_unanswered_match(self._entries, recall, self._owner):
             return "unclear"
+        if answer is not None and answer.incomplete:
+            return "unclear"
         return None

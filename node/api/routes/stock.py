@@ -5,10 +5,13 @@ from itertools import islice
 from typing import Final
 from urllib.parse import unquote
 
+from aiohttp import web
+
 from chain.types import DAY_MS
 from client import endpoints
 from client.models.paging import Page
 from client.models.stock import GroupStock, Notice, StockList, StockLot, StockRow
+from client.supply.stock_table import CSV_ENCODING, TITLES, stock_lines, to_csv
 from ledger import queries
 from ledger.supply.naming import product_name
 from node.api.auth.access import COMMON_DATA
@@ -18,7 +21,7 @@ from node.api.routes.supply_parameters import ORGANIZATION, requested_organizati
 from node.api.server.calls import Call
 from node.api.server.paging import or_404, to_page
 from node.api.server.parameters import LIMIT, NEXT, matching, named, number
-from node.api.server.routing import Router
+from node.api.server.routing import Router, responds_as
 from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
 from supply.view.answers.stock import Shelves, is_current
@@ -58,6 +61,28 @@ async def list_stock(call: Call) -> StockList:
         return StockList(member, tuple(rows), now_ms, state.header.height, current=current)
 
     return await call.backend.read_goods(read)
+
+
+@ROUTES.route(
+    f"GET {endpoints.STOCK_CSV_PATH}",
+    COMMON_DATA,
+    responds_as("text/csv", {"type": "string"}, "The stock, for a spreadsheet"),
+    ORGANIZATION,
+    problems=(503,),
+)
+async def export_stock(call: Call) -> web.Response:
+    """Returns an organization's stock as `medlock supply stock --csv` prints it."""
+    member = await requested_organization(call)
+
+    def read(snapshot: Snapshot, state: StateSnapshot) -> str:
+        if not is_current(snapshot, member):  # A file cannot say that it may be out of date.
+            raise ViewUnavailable("this node's supply view is behind its chain")
+        shelves = Shelves(snapshot, member, call.next_block_ms(state))
+        rows = stock_rows(shelves, product_stocks(state, shelves))
+        return to_csv([TITLES, *stock_lines(rows)])
+
+    text = await call.backend.read_goods(read)
+    return web.Response(body=text.encode(CSV_ENCODING), content_type="text/csv", charset="utf-8")
 
 
 def _expires_by(at_ms: int, lot: StockLot) -> bool:

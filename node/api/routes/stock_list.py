@@ -1,5 +1,6 @@
 """A member's stock list: what it can use, how long that lasts, and what will expire unused."""
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from math import inf
@@ -8,13 +9,13 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from chain.types import DAY_MS, Role
-from client.models.stock import StockLot, StockRow
+from client.models.stock import HeldAmount, StockLot, StockRow
 from ledger import queries
 from ledger.schema.goods import ProductEntry
 from ledger.state import StateReader, decoded
 from ledger.supply.naming import gtin_of
 from ledger.supply.roles import product_of
-from supply.view.answers.stock import LotStock, Shelves
+from supply.view.answers.stock import HeldFor, LotStock, Shelves
 from supply.view.answers.usage import Usage, changes_since, period_start_ms, usage_of
 from supply.view.facts import ONE
 
@@ -125,7 +126,12 @@ def _listed(shelves: Shelves, lot: LotStock, forecast: _Forecast) -> StockLot:
         will_expire=_exact(forecast.unused.get(lot.lot, 0.0)),
         liftable=lot.usable < lot.in_hand and shelves.can_lift(lot.lot),
         on_the_way=shelves.lot_on_the_way(lot) / ONE,
+        held_for=_held_amounts(shelves.held_for(lot)),
     )
+
+
+def _held_amounts(reasons: Counter[HeldFor]) -> tuple[HeldAmount, ...]:
+    return tuple(HeldAmount(reason, amount / ONE) for reason, amount in reasons.most_common())
 
 
 def _group_row(shelves: Shelves, group: list[ProductStock], *, details: bool) -> StockRow:
@@ -144,6 +150,7 @@ def _totals(
     in_hand = usable = used = on_the_way = 0
     days: set[int] = set()
     supplies = []
+    held = Counter[HeldFor]()
     for stock, weight in weighted:
         used += weight * stock.usage.used
         on_the_way += weight * stock.on_the_way
@@ -151,6 +158,8 @@ def _totals(
         for lot in stock.lots:
             in_hand += weight * lot.in_hand
             usable += weight * lot.usable
+            if lot.usable < lot.in_hand:
+                held.update({why: weight * amount for why, amount in shelves.held_for(lot).items()})
             life = ((lot.terms.expires_ms or inf) - shelves.now_ms) / DAY_MS
             if lot.usable:
                 supplies.append(_Supply(life, lot.lot, weight * lot.usable / ONE))
@@ -173,6 +182,7 @@ def _totals(
         will_expire=_exact(sum(forecast.unused.values())),
         lots=(),
         projection=(),
+        held_for=_held_amounts(held),
     )
     if details:
         points = tuple((_exact(day), _exact(left)) for day, left in forecast.points)

@@ -4,8 +4,8 @@ Quantities are in millionths. Packs, and quantities without a unit, count togeth
 """
 
 from collections import Counter
-from collections.abc import Collection, Mapping
-from typing import Any, Final, NamedTuple
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 from ledger.schema.supply_fields import Hold
 from supply.view.answers.orders import Order, Orders, in_force
@@ -16,12 +16,39 @@ from supply.view.indexes import RecallingPack
 from supply.view.names import product_of
 from supply.view.order import time_at
 from supply.view.rules import lifts
-from supply.view.rules.goods import PACKS, USABLE, Grade, State, Stock, Stop
+from supply.view.rules.goods import (
+    PACKS,
+    USABLE,
+    Grade,
+    HeldPacks,
+    HoldKind,
+    Node,
+    State,
+    Stock,
+    Stop,
+)
 from supply.view.rules.lots import AmendmentsOf, LotOf, OwnDate, lot_expiry, unit_of
 from supply.view.rules.tree import grade_under
 from supply.view.snapshot import Snapshot
 
 _BY_SEVERITY: Final[tuple[Hold, ...]] = ("recalled", "expired", "suspect", "quarantined")
+HeldFor: TypeAlias = Literal[Hold, "reported", "unbacked", "spoiled", "disputed", "bad_input"]
+"""Why stock is not usable."""
+_OF_QUANTITIES: Final[dict[Grade, HeldFor]] = {
+    "held": "reported",
+    "unbacked": "unbacked",
+    "spoiled": "spoiled",
+}
+_OF_PACKS: Final[dict[HoldKind, HeldFor]] = {
+    "suspect": "suspect",
+    "condemned": "excursion",
+    "excursion": "excursion",
+    "disputed": "disputed",
+    "quarantine": "quarantined",
+    "bad_input": "bad_input",
+    "reported": "reported",
+}
+"""The most serious hold comes first."""
 
 
 class LotTerms(NamedTuple):
@@ -114,6 +141,36 @@ class Shelves:
                     usable = min(max(free.get(unit, 0), 0), in_hand)
                     found.append(LotStock(lot, unit, in_hand, usable, terms))
         return found
+
+    def held_for(self, lot: LotStock) -> Counter[HeldFor]:
+        """Divides the part of a lot that is not usable by its reason."""
+        rest = lot.in_hand - lot.usable
+        if not rest:
+            return Counter()
+        if lot.terms.holds:
+            return Counter({lot.terms.holds[0]: rest})
+        reasons = Counter[HeldFor]()
+        for reason, amount in self._held_parts(lot):
+            counted = min(amount, rest)
+            reasons[reason] += counted
+            rest -= counted
+        # Only a recall of their serial numbers can hold the others.
+        reasons["recalled"] += rest
+        return +reasons
+
+    def _held_parts(self, lot: LotStock) -> Iterator[tuple[HeldFor, int]]:
+        grades = self.grades("active", product_of(lot.lot))[lot.lot]
+        for grade, reason in _OF_QUANTITIES.items():
+            yield reason, lot.terms.by_unit(grades, (grade,)).get(lot.unit, 0)
+        if grades.get("pack_held") and not lot.unit:
+            yield from self._held_packs(self._tree.shelf, lot.lot)
+
+    def _held_packs(self, node: Node, lot: str) -> Iterator[tuple[HeldFor, int]]:
+        for (kinds, container), amount in self.snapshot.sums(HeldPacks(node, lot)).items():
+            if container:
+                yield from self._held_packs(container, lot)
+            else:
+                yield next(reason for kind, reason in _OF_PACKS.items() if kind in kinds), amount
 
     def on_the_way(self, product: str = "") -> Counter[tuple[str, str]]:
         """Returns what is on its way to the member, by product and unit."""

@@ -160,6 +160,13 @@ class Graded(NamedTuple):
     grade: Grade
 
 
+class HeldBy(NamedTuple):
+    """The `kinds` of the holds on an item. If it has none, they are inside that `container`."""
+
+    kinds: tuple[HoldKind, ...]
+    container: str
+
+
 class Leaving(NamedTuple):
     """An item, or the last of a lot, has left a container. `number` is that of the latest fact
     that this depends on."""
@@ -260,6 +267,13 @@ class Pile(Counter[Grade], frozen=True, tag="pile"):
 
 class Boxes(Counter[Delivery | str], frozen=True, tag="boxes"):
     """The containers or deliveries directly in a node that have a quantity of a lot."""
+
+    node: Node
+    lot: str
+
+
+class HeldPacks(Counter[HeldBy], frozen=True, tag="held packs"):
+    """Why the packs of a lot in a node are held."""
 
     node: Node
     lot: str

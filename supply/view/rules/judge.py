@@ -29,7 +29,7 @@ from supply.view.rules.goods import Annulment, AnnulmentOf
 from supply.view.rules.lots import apply_statement
 from supply.view.rules.rows import Objection, Unjudged
 
-VERSION: Final = 4
+VERSION: Final = 5
 """Increase this whenever the same facts give another view. Each node then rebuilds its own."""
 _FACT: Final = json.Decoder(Fact)
 

@@ -27,6 +27,8 @@ from supply.view.rules.goods import (
     Delivery,
     Grade,
     Graded,
+    HeldBy,
+    HeldPacks,
     Hold,
     Holders,
     HoldKind,
@@ -107,9 +109,13 @@ def union[T: tuple[Any, ...]](*groups: Iterable[T]) -> tuple[T, ...]:
     return tuple(sorted(set[T]().union(*groups)))
 
 
+def _kinds_of(holds: Iterable[Hold], lot: str) -> set[HoldKind]:
+    return {hold.kind for hold in holds if hold.kind != "in_use" and hold.covers(lot)}
+
+
 def grade_under(holds: Iterable[Hold], lot: str, grade: Grade) -> Grade:
     """Returns the grade that goods have if something around them has `holds`."""
-    kinds = {hold.kind for hold in holds if hold.kind != "in_use" and hold.covers(lot)}
+    kinds = _kinds_of(holds, lot)
     if not kinds or grade in {"case", "unbacked"}:
         return grade
     if grade in PACKS:
@@ -304,14 +310,21 @@ class Tree:
         number = max(self.number, self.location(container).moved)
         self.step.add(Leavings(container), Leaving(name, self.member, self.at_ms, number), 1)
 
-    def book(self, node: Node, goods: dict[Graded, int], sign: int, child: str = "") -> None:
+    def book(
+        self,
+        node: Node,
+        goods: dict[Graded, int],
+        sign: int,
+        child: str = "",
+        holds: tuple[Hold, ...] = (),
+    ) -> None:
         """Counts `goods` into or out of a node and all that is around it. They lie in its `child`,
-        or else directly in it."""
+        which has `holds`, or else directly in it."""
         inner: Delivery | str = child
         while not isinstance(node, Place):
             for graded, amount in goods.items():
                 self.step.add(Contents(node), graded, sign * amount)
-            self._book_boxes(node, inner, goods, sign)
+            self._book_inner(node, inner, holds, goods, sign)
             inner = node
             if isinstance(node, Delivery):
                 self.step.add(OpenDeliveries(node.receiver), node, sign * sum(goods.values()))
@@ -319,24 +332,34 @@ class Tree:
             else:
                 container = self.item(node)
                 goods = _seen_through(container, goods)
-                node = container.parent
-        self._book_boxes(node, inner, goods, sign)
+                node, holds = container.parent, container.holds
+        self._book_inner(node, inner, holds, goods, sign)
         for (lot, grade), amount in goods.items():
             stock, holders = _counters_of(node, lot)
             self.step.add(stock, grade, sign * amount)
             self.step.add(holders, node, sign * amount)
 
-    def _book_boxes(
-        self, node: Node, inner: Delivery | str, goods: dict[Graded, int], sign: int
+    def _book_inner(
+        self,
+        node: Node,
+        inner: Delivery | str,
+        holds: tuple[Hold, ...],
+        goods: dict[Graded, int],
+        sign: int,
     ) -> None:
+        """Notes which child of a node has the quantities, and what holds the packs."""
         if not inner:
             return
         for (lot, grade), amount in goods.items():
             if grade not in ITEMS:
                 self.step.add(Boxes(node, lot), inner, sign * amount)
+            elif grade == "pack_held" and isinstance(inner, str):
+                kinds = tuple(sorted(_kinds_of(holds, lot)))
+                held_by = HeldBy(kinds, "" if kinds else inner)
+                self.step.add(HeldPacks(node, lot), held_by, sign * amount)
 
     def _book_item(self, name: str, item: Item, sign: int) -> None:
-        self.book(item.parent, self.goods(name, item), sign, name)
+        self.book(item.parent, self.goods(name, item), sign, name, item.holds)
         if not isinstance(item.parent, Place):
             self.step.add(Children(item.parent), name, sign)
 

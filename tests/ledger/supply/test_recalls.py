@@ -6,6 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import OK
+from chain.errors import InvalidMessage
+from chain.genesis import Parameters
 from ledger.schema.goods import ProductRegister, Recalled, RegisterAssign
 from ledger.schema.quality import RECALL as RECALLS
 from ledger.schema.quality import RECALL_COVERED, Ahead, CoveredEntry, RecallEntry, RecallMatch
@@ -128,6 +130,20 @@ def test_latest_acknowledgment_says_what_it_answered(chain: SupplyHarness) -> No
     assert answer is not None
     assert (answer.resolved, answer.notified, answer.events, answer.covered) == (3, 1, 1, 1)
     assert answers["pharmacy"] is None
+
+
+def test_an_answer_can_be_incomplete_from_version_3(chain: SupplyHarness) -> None:
+    incomplete = replace(acknowledgment(), incomplete=True)
+    assert chain.submit("manufacturer-admin", recall(lot())) == OK
+    assert chain.submit("hospital-nurse", incomplete) == OK
+    assert dict(lookups.acknowledgments(chain.state, RECALL))["hospital"].incomplete
+
+    earlier = SupplyHarness(Parameters(rules_version=2))
+    assert earlier.submit("manufacturer-admin", recall(lot())) == OK
+    assert earlier.submit("hospital-nurse", acknowledgment()) == OK
+    # The web app explains this code.
+    with pytest.raises(InvalidMessage, match=r"codec\.wrong_type"):
+        earlier.submit("hospital-nurse", incomplete)
 
 
 def test_a_match_is_accepted_once_between_answers(chain: SupplyHarness) -> None:

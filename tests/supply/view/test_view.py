@@ -169,7 +169,12 @@ def test_any_facts_give_the_fold_and_no_rule_fails(round_number):
             assert all(amount > 0 or grade in PACKS for grade, amount in snapshot.sums(key).items())
 
 
-DIGESTS = {2: "76557204f0eca88c", 3: "a67c55f370635619", 4: "3a2f8732b21f562a"}
+DIGESTS = {
+    2: "76557204f0eca88c",
+    3: "a67c55f370635619",
+    4: "3a2f8732b21f562a",
+    5: "e78fb7c148995564",
+}
 
 
 @pytest.mark.gate

@@ -133,3 +133,11 @@ async def test_an_incomplete_index_is_never_green(market, recall, monkeypatch) -
         market.harness.b.gateway.index_status.note_missed_write()
         assert await awaited(market.b, recall) == [B]
         await until_others_wait(market, await market.recall(names.lot(PRODUCT, "L9")))
+
+
+async def test_keeps_waiting_after_an_incomplete_answer(market, recall) -> None:
+    action = RecallAcknowledge(bytes.fromhex(recall), (), (), 1, 1, incomplete=True)
+    await market.harness.submit(market.b.hospital.staff["service"], action)
+    assert await awaited(market.b, recall) == await awaited(market.third, recall) == [B]
+    await answer(market, recall)
+    assert await awaited(market.b, recall) == await awaited(market.third, recall) == []
