@@ -26,7 +26,7 @@ from client.models import (
     supply_alerts,
     traces,
 )
-from client.models.paging import GoodsPage, Page, RecallPage, listed
+from client.models.paging import GoodsPage, Page, RecallPage, listed, listed_task
 from ledger.access.cases import Case
 from ledger.schema.care import CarePlanEntry, EmergencyEntry, GoalReportEntry, HoldEntry
 from ledger.schema.consent import RequestEntry
@@ -95,6 +95,7 @@ CATEGORY_DECISION: Final = Endpoint(f"{CATEGORY.path}/decision", patients.Explai
 # Other lists about a patient
 REQUESTS: Final = Listing(f"{_PATIENT}/requests", listed("request", RequestEntry))
 EMERGENCIES: Final = Listing(f"{_PATIENT}/emergencies", listed("emergency", EmergencyEntry))
+EMERGENCY_ACCESSES: Final = Listing("/v1/emergencies/{id}/accesses", patients.ListedAccess)
 CARE_PLANS: Final = Listing(f"{_PATIENT}/careplans", listed("plan", CarePlanEntry))
 HOLDS: Final = Listing(f"{_PATIENT}/holds", listed("hold", HoldEntry))
 ERASURES: Final = Listing(f"{_PATIENT}/erasures", patients.ListedErasure)
@@ -113,18 +114,18 @@ QUESTIONS: Final = Listing("/v1/discovery/questions", discovery.ListedQuestion)
 
 # Lists for an organization's privacy officers
 _MEMBER: Final = "/v1/organizations/{member}"
-REVIEWS_DUE: Final = Listing(f"{_MEMBER}/reviews", EMERGENCIES.item)
-UNREVIEWED: Final = Listing(f"{_MEMBER}/emergencies", EMERGENCIES.item)
+REVIEWS_DUE: Final = Listing(f"{_MEMBER}/reviews", listed_task("emergency", EmergencyEntry))
+UNREVIEWED: Final = Listing(f"{_MEMBER}/emergencies", REVIEWS_DUE.item)
 OPEN_DISPUTES: Final = Listing(f"{_MEMBER}/disputes", patients.ListedAccess)
 STAFF_ACCESSES: Final = Listing(f"{_MEMBER}/accesses", patients.ListedAccess)
 ACCESS_COUNTS: Final = Endpoint(f"{_MEMBER}/access-counts", patients.AccessCountPage)
-SIGNED_REQUESTS: Final = Listing(f"{_MEMBER}/signed-requests", REQUESTS.item)
+SIGNED_REQUESTS: Final = Listing(f"{_MEMBER}/signed-requests", listed_task("request", RequestEntry))
 TRANSFERS: Final = Listing(f"{_MEMBER}/transfers", patients.ListedConsent)
 INCOMING_TRANSFERS: Final = Listing(f"{_MEMBER}/incoming-transfers", patients.ListedConsent)
 CASES: Final = Listing(f"{_MEMBER}/cases", Case)
 PENDING_ERASURES: Final = Listing(f"{_MEMBER}/erasures", patients.PendingErasure)
 OPEN_CHANGES: Final = Listing(f"{_MEMBER}/open-identity-changes", patients.ListedChange)
-ACTIVE_HOLDS: Final = Listing(f"{_MEMBER}/holds", HOLDS.item)
+ACTIVE_HOLDS: Final = Listing(f"{_MEMBER}/holds", listed_task("hold", HoldEntry))
 
 # The consortium
 ORGANIZATIONS: Final = Endpoint("/v1/organizations", consortium.OrganizationList)
@@ -153,6 +154,7 @@ VERIFICATIONS: Final = Listing(
     "/v1/verifications", listed("verification", VerificationEntry, SupplyId), GoodsPage
 )
 STOCK: Final = Endpoint("/v1/stock", stock.StockList)
+STOCK_CSV_PATH: Final = "/v1/stock.csv"
 GROUP_STOCK: Final = Endpoint("/v1/stock/{group}", stock.GroupStock)
 NOTICES: Final = Listing("/v1/notices", stock.Notice)
 FINDINGS: Final = Endpoint("/v1/supply/findings", findings.FindingsOfEvents)

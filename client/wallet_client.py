@@ -321,11 +321,16 @@ class WalletClient(Client):
         return Granted(consent, done.id, done.height, stored.exemptions)
 
     async def revoke_consent(self, consent: bytes) -> Submitted:
-        """Revokes a consent, starting with the next block."""
+        """Revokes a consent, starting with the next block. A transfer or a signed form ends under
+        all of the person's merged IDs."""
         _check_id(consent, "consent", "the `id` of grant_consent's result")
+        # If the node does not show the consent, the ledger's rejection says why.
+        listed = await self._find(endpoints.CONSENT, consent)
+        together = () if listed is None else listed.together
         with self._resume(None, "revocation", consent) as write:
             builder = self.builder()
-            builder.add(ConsentRevoke(consent))
+            for revoked in (consent, *together):
+                builder.add(ConsentRevoke(revoked))
             return await self._commit_once(builder, write)
 
     async def decide_request(self, request: bytes, effect: Effect) -> Submitted:
@@ -455,13 +460,16 @@ class WalletClient(Client):
                 write.transactions.append(builder.built.signed)
 
     async def _exists(self, endpoint: endpoints.Endpoint[Any], entry: bytes) -> bool:
+        return await self._find(endpoint, entry) is not None
+
+    async def _find[T](self, endpoint: endpoints.Endpoint[T], entry: bytes) -> T | None:
+        """Returns an entry, or None if it is missing or the wallet may not see it."""
         try:
-            await self.get(endpoint, entry)
+            return await self.get(endpoint, entry)
         except ApiError as error:
             if error.kind not in {Kind.MISSING, Kind.DENIED}:
                 raise
-            return False
-        return True
+            return None
 
     def _resume(self, key: object, *arguments: object) -> AbstractContextManager[Write]:
         if key is None:

@@ -126,9 +126,9 @@ async def discoveries(session: Session) -> None:
 async def duplicates(session: Session, patient: bytes | None) -> None:
     """List your hospital's patients who may be the same person.
 
-    Such patients share a patient number, or a family name, birth date and sex. Also lists patients
-    whose record had several personal details changed at once. Check that each of these records
-    still describes the same person.
+    Such patients share a patient number, or a family name and birth date without differing in sex.
+    Also lists patients whose record had several personal details changed at once. Check that each
+    of these records still describes the same person.
     """
     found = await session.api.get(endpoints.DUPLICATES, patient=patient)
     rows = [

@@ -74,11 +74,21 @@ class RemainingGoods(Record, frozen=True):
     is_complete: bool
 
 
+class ProposedParameter(Record, frozen=True):
+    """A parameter that a proposal would change, with its `meaning` in English."""
+
+    name: str
+    meaning: str
+    current: Unsigned
+    proposed: Unsigned
+
+
 class CountedProposal(Record, frozen=True, rename={"entry": "proposal"}):
     """A proposal with its votes. `voters` is the number of members eligible to vote, and `needed`
     the number of votes required to pass. An open proposal omits the votes of members that were
     suspended after voting. `fingerprint` identifies the member card of an admission or a restore.
-    If the proposal removes a member, `goods` lists its stock and open shipments."""
+    If the proposal removes a member, `goods` lists its stock and open shipments.
+    `parameters` has those that it would change."""
 
     id: ProposalId
     entry: ProposalEntry
@@ -87,6 +97,7 @@ class CountedProposal(Record, frozen=True, rename={"entry": "proposal"}):
     needed: Unsigned
     fingerprint: str | None
     goods: RemainingGoods | None
+    parameters: tuple[ProposedParameter, ...] = ()
 
 
 class PrincipalDetails(Record, frozen=True):

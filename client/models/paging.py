@@ -5,7 +5,7 @@ from typing import Annotated, Any, Literal, cast
 from msgspec import Meta, defstruct, field
 
 from chain.codec import Record
-from chain.types import HEX
+from chain.types import HEX, PrincipalId
 from ledger.schema.fields import CaseId
 from ledger.schema.supply_fields import Gtin, ProductName
 
@@ -63,4 +63,13 @@ def listed[T](name: str, entry: type[T], id_type: Any = CaseId) -> type[Listed[T
     fields = [("id", id_type), ("entry", entry)]
     title = f"Listed{entry.__name__.removesuffix('Entry')}"
     created = defstruct(title, fields, bases=(Listed,), rename={"entry": name}, frozen=True)
+    return cast("type[Listed[T]]", created)
+
+
+def listed_task[T](name: str, entry: type[T]) -> type[Listed[T]]:
+    """Like `listed`, for a list across patients. Each item also has `person`, the one ID under
+    which the organization sees the patient, whichever of their IDs the entry is stored under."""
+    title = f"{entry.__name__.removesuffix('Entry')}Task"
+    fields = [("person", PrincipalId | None, None)]
+    created = defstruct(title, fields, bases=(listed(name, entry),), frozen=True)
     return cast("type[Listed[T]]", created)

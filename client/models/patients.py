@@ -17,7 +17,13 @@ from ledger.access.decision import Considered, Exemption, Why
 from ledger.access.patient_queries import Status
 from ledger.access.task_queries import AccessCount
 from ledger.schema.care import AttestationEntry, ErasureEntry, Obstacle
-from ledger.schema.consent import AccessEntry, AppointmentEntry, ConsentEntry, DisputeEntry
+from ledger.schema.consent import (
+    AccessedContent,
+    AccessEntry,
+    AppointmentEntry,
+    ConsentEntry,
+    DisputeEntry,
+)
 from ledger.schema.fields import AccessId, BasisKind, CaseId, Cited, ConsentId, Epoch
 from ledger.schema.identity_change import IdentityChangeEntry
 from ledger.schema.record import CategoryEntry, KeyGrantEntry, RecordEntry
@@ -103,7 +109,11 @@ class ListedConsent(Record, frozen=True, rename={"entry": "consent"}):
     """A consent. Its ID joins the patient's pseudonym, the grantee's ID and 16 random bytes.
 
     The `status` is `erased` if it would still apply, but the whole record is erased. Permissions
-    with the same `decision` were given together, or to one app, and should be revoked together.
+    with the same `decision` should be revoked together: they were given together or to one app, or
+    are one hospital's transfers or signed forms under a person's merged IDs. For the last kind,
+    `together` has the others that are active and that the caller may revoke.
+
+    `person` is the one ID under which the caller's organization sees the patient.
     """
 
     id: ConsentId
@@ -112,6 +122,8 @@ class ListedConsent(Record, frozen=True, rename={"entry": "consent"}):
     exemptions: tuple[ExplainedExemption, ...]
     status: Literal[Status, "erased"]
     decision: Hash
+    person: PrincipalId | None = None
+    together: tuple[ConsentId, ...] = ()
 
 
 class ListedAccess(Record, frozen=True, rename={"entry": "access"}):
@@ -120,6 +132,10 @@ class ListedAccess(Record, frozen=True, rename={"entry": "access"}):
 
     One look at a record can log several accesses. `continues` is an earlier access of the same
     look, or null if this one begins it.
+
+    `person` is the one ID under which the organization sees the patient: the reader's, or that
+    which must resolve a dispute. `parts` are the `contents` in the categories of that ID, so that
+    merged IDs have the same ones.
     """
 
     id: AccessId
@@ -128,6 +144,8 @@ class ListedAccess(Record, frozen=True, rename={"entry": "access"}):
     entry: AccessEntry
     dispute: DisputeEntry | None
     continues: AccessId | None = None
+    person: PrincipalId | None = None
+    parts: tuple[AccessedContent, ...] = ()
 
 
 class AccessCountPage(Page[AccessCount], frozen=True):
@@ -180,12 +198,14 @@ class ListedErasure(Record, frozen=True, rename={"entry": "erasure"}):
 class PendingErasure(Record, frozen=True, rename={"entry": "erasure"}):
     """An unfinished part of an erasure request, and what prevents its approval, if anything.
     `held_elsewhere` lists the members with a legal hold on the person's record at another hospital,
-    which does not prevent it."""
+    which does not prevent it. The parts with the same request and `person`, the one ID under which
+    the organization sees the patient, are one case."""
 
     id: CaseId
     entry: ErasureEntry
     obstacle: Obstacle | None
     held_elsewhere: tuple[str, ...] = ()
+    person: PrincipalId | None = None
 
 
 class ExplainedDecision(Record, frozen=True):
@@ -230,6 +250,7 @@ class LinkedId(Record, frozen=True):
       is covered only by the person's `other_card`
     - `others_ms`: during a waiting period, when records by authors other than `organization` open
     - `may_revoke`: whether the patient may revoke the consents of this ID
+    - `is_retired`: whether it was merged into another ID
     """
 
     id: PrincipalId
@@ -238,11 +259,14 @@ class LinkedId(Record, frozen=True):
     others_ms: Milliseconds | None
     may_revoke: bool
     categories: tuple[Counterpart, ...]
+    is_retired: bool = False
 
 
 class IdentityStatus(Record, frozen=True):
     """The state of a patient's identity. `keys_changed_ms` is when their encryption key last
-    changed, if ever. `linked` lists their merged and joined IDs."""
+    changed, if ever. `linked` lists their merged and joined IDs. This ID `is_retired` if it was
+    merged into one of those."""
 
     keys_changed_ms: Milliseconds | None
     linked: tuple[LinkedId, ...]
+    is_retired: bool = False

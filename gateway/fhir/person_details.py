@@ -9,8 +9,8 @@ from client.redacted import Redacted
 from gateway.fhir.demographics import shown_number
 from gateway.fhir.names import EXTENSION, Resource, part
 from ledger.identity.links import person_of
+from ledger.identity.persons import hospital_of, id_in_use
 from ledger.ids import emergency_summary, owner_of
-from ledger.schema.identity import PRINCIPAL
 from ledger.schema.record import RECORD
 from ledger.state import EntryReader
 from ledger.succession import acting_for
@@ -61,33 +61,18 @@ def _words(*values: Value) -> str:
     return " ".join(value for value in values if isinstance(value, str)).strip()
 
 
-def id_in_use(state: EntryReader, patient: bytes, member: str) -> bytes:
-    """Returns the one ID under which the staff of `member` see the person who has the ID `patient`:
-    their hospital's own if there is one, or else the card's. It is never one that was merged."""
-    person = person_of(state, patient)
-    own = (linked for linked in person.ids if _home(state, linked) == member)
-    return person.survivor(next(own, person.ids[0]))
-
-
 def rank_of(state: EntryReader, record: bytes, member: str) -> int:
     """Ranks the Patient `record` for the staff of `member`. Of a person's Patients, the readable
     one with the lowest rank stands for them. Anyone can write a Patient, so those by an ID's own
     hospital come first. Rank 0 is such a Patient under the ID in use, outside the summary."""
     owner, entry = owner_of(record), RECORD.get(state, record)
     author = entry and entry.organization
-    is_foreign = not author or (acting_for(state, author) or author) != _home(state, owner)
+    is_foreign = not author or (acting_for(state, author) or author) != hospital_of(state, owner)
     is_merged = person_of(state, owner).survivor(owner) != owner
     is_elsewhere = id_in_use(state, owner, member) != owner
     content = entry.content if entry else None
     is_summary = content is not None and content.category == emergency_summary(owner)
     return 8 * is_foreign + 4 * is_merged + 2 * is_elsewhere + is_summary
-
-
-def _home(state: EntryReader, patient: bytes) -> str | None:
-    entry = PRINCIPAL.get(state, patient)
-    if entry is None:
-        return None
-    return acting_for(state, entry.organization) or entry.organization
 
 
 def person_extension(

@@ -30,7 +30,7 @@ from node.api.auth.access import Access, Scope
 from node.api.auth.fhir_scopes import FhirNeed
 from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
-from node.api.server.parameters import identifier, paginated
+from node.api.server.parameters import choice, identifier, paginated
 from node.api.server.problems import Problem, not_found
 from node.api.server.routing import Router
 
@@ -51,21 +51,34 @@ class _Kept(NamedTuple):
     patients: list[bytes]
 
 
-@INBOX_ROUTES.get(INBOX, _STAFF, *paginated(_TIME_BYTES + MESSAGE_ID_BYTES), problems=(503,))
+@INBOX_ROUTES.get(
+    INBOX,
+    _STAFF,
+    choice("order", ("newest", "oldest"), "newest", "whether the newest or the oldest come first"),
+    *paginated(_TIME_BYTES + MESSAGE_ID_BYTES),
+    problems=(503,),
+)
 async def list_rejected_messages(call: Call) -> Page[InboxEntry]:
-    """Lists the writes that were not stored or need a check, newest first. It names no patient."""
+    """Lists the writes that were not stored or need a check. It names no patient."""
     inbox = (await _store(call)).inbox
     token, limit = call.arguments["after"], call.arguments["limit"]
-    after = Place(token[_TIME_BYTES:], _LATEST_MS - int.from_bytes(token[:_TIME_BYTES]))
+    is_oldest_first = call.arguments["order"] == "oldest"
+
+    def ascending(time_ms: int) -> int:
+        """Converts a time to that in a page token, or back."""
+        return time_ms if is_oldest_first else _LATEST_MS - time_ms
+
+    token_ms = min(int.from_bytes(token[:_TIME_BYTES]), _LATEST_MS)
+    after = Place(token[_TIME_BYTES:], ascending(token_ms))
 
     def page() -> Page[InboxEntry]:
         inbox.expire()
-        places = inbox.page(after, limit + 1)
+        places = (inbox.oldest_page if is_oldest_first else inbox.page)(after, limit + 1)
         entries = tuple(map(inbox.entry, places[:limit]))
         if len(places) <= limit:
             return Page(entries, None)
         last = entries[-1]
-        return Page(entries, ((_LATEST_MS - last.time_ms).to_bytes(_TIME_BYTES) + last.id).hex())
+        return Page(entries, (ascending(last.time_ms).to_bytes(_TIME_BYTES) + last.id).hex())
 
     return await call.backend.in_thread(page)
 

@@ -8,16 +8,16 @@ from functools import partial
 from typing import Annotated, Final
 
 from aiohttp import web
-from msgspec import Meta
+from msgspec import Meta, field
 
 from chain import exact_json
 from chain.codec import Record
 from chain.document import from_document
-from chain.types import PrincipalId
+from chain.types import Milliseconds, PrincipalId
 from client.redacted import Redacted
 from gateway.core.errors import ReadError
 from gateway.fhir.demographics import Demographics, contradictions
-from gateway.fhir.person_details import details_of, id_in_use
+from gateway.fhir.person_details import details_of
 from gateway.http.accesses import own_organization
 from gateway.http.app_keys import RESOURCES
 from gateway.http.records import read_problem
@@ -26,6 +26,7 @@ from gateway.repository.store import ResourceStore
 from ledger.access.consents import denials
 from ledger.access.decision import is_restricted
 from ledger.identity.links import person_of
+from ledger.identity.persons import id_in_use
 from ledger.schema.identity import PRINCIPAL
 from ledger.state import decoded
 from node.api.auth.access import Scope, scoped
@@ -46,12 +47,14 @@ class Lookup(Redacted, frozen=True):
 
 
 class FoundPerson(Redacted, frozen=True):
-    """A patient as this hospital knows them. Details that are missing or withheld are empty."""
+    """A patient as this hospital knows them. Details that are missing or withheld are empty.
+    `corrected_ms` says when each Patient element that was ever corrected was last changed."""
 
     id: PrincipalId
     name: str = ""
     birth_date: str = ""
     number: str = ""
+    corrected_ms: dict[str, Milliseconds] = field(default_factory=dict)
 
 
 class FoundPeople(Record, frozen=True):
@@ -96,15 +99,26 @@ async def look_up(call: Call) -> web.Response:
         resource = exact_json.parse(record.content)
         assert isinstance(resource, dict), "an indexed Patient is not a JSON object"
         found = details_of(resource, store.known_patients.systems, store.chain.next_block_ms())
-        people[patient] = FoundPerson(patient, found.name, found.birth_date, found.number)
+        corrected = await call.backend.in_thread(partial(_corrected, store, patient))
+        people[patient] = FoundPerson(
+            patient, found.name, found.birth_date, found.number, corrected
+        )
     compared = [person for _, person in shown.values()]
     differs = contradictions(*compared) if len(compared) == 2 else ()
     return call.reply(FoundPeople(tuple(people.values()), differs))
 
 
+def _corrected(store: ResourceStore, patient: bytes) -> dict[str, int]:
+    """Returns the time of the latest correction of each personal detail. Blocking."""
+    oldest_first = reversed(store.known_patients.corrections(patient))
+    return {element: fix.time_ms for fix in oldest_first for element in fix.elements}
+
+
 def _numbered(store: ResourceStore, number: str) -> tuple[bytes, ...]:
     """Returns this hospital's patients who have this record or card number. Blocking."""
-    state, found = decoded(store.chain.state), store.known_patients.with_value(number)
+    state, known = decoded(store.chain.state), store.known_patients
+    found = known.with_value(number) | known.with_value(number.upper())
+    found |= known.with_value(number.lower())
     if _CARD_NUMBER.fullmatch(number):
         for card, entry in PRINCIPAL.scan(state, bytes.fromhex(number)):
             if entry.kind == "patient":

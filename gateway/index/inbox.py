@@ -97,7 +97,7 @@ _OPEN: Final = """SELECT mark.message, mark.time_ms FROM rejected_goods mark
     LEFT JOIN inbox_content kept ON kept.message = mark.message
     WHERE {} AND NOT EXISTS (SELECT 1 FROM rejected_goods other
         WHERE other.message = mark.message AND other.term < mark.term)
-    ORDER BY mark.time_ms DESC, mark.message LIMIT ?"""
+    ORDER BY mark.time_ms {}, mark.message LIMIT ?"""
 
 
 class Content(Redacted, frozen=True):
@@ -508,6 +508,11 @@ class Inbox:
         follows = "mark.time_ms <= ? AND (mark.time_ms < ? OR mark.message > ?)"
         return self._places(follows, (after.time_ms, after.time_ms, after.id), limit)
 
+    def oldest_page(self, after: Place, limit: int) -> list[Place]:
+        """Returns the entries that follow `after`, oldest first."""
+        follows = "mark.time_ms >= ? AND (mark.time_ms > ? OR mark.message > ?)"
+        return self._places(follows, (after.time_ms, after.time_ms, after.id), limit, "ASC")
+
     def unsearchable(self, limit: int) -> list[Place]:
         """Returns the newest entries of which nothing can tell what goods they name."""
         return self._places("coalesce(kept.is_searchable, 0) = 0", (), limit)
@@ -534,9 +539,12 @@ class Inbox:
         with self._database.reading() as rows:
             return rows.one(select, (self.id_of(ascii(_SALE).encode()),)) is not None
 
-    def _places(self, condition: str, arguments: Iterable[object], limit: int) -> list[Place]:
+    def _places(
+        self, condition: str, arguments: Iterable[object], limit: int, order: str = "DESC"
+    ) -> list[Place]:
+        select = _OPEN.format(condition, order)
         with self._database.reading() as rows:
-            return [Place(*row) for row in rows.all(_OPEN.format(condition), (*arguments, limit))]
+            return [Place(*row) for row in rows.all(select, (*arguments, limit))]
 
     def entry(self, place: Place) -> InboxEntry:
         select = "SELECT code, format, content FROM inbox_entry WHERE message = ?"

@@ -46,7 +46,7 @@ class AnotherPerson(Exception):  # noqa: N818 - what it is
 
 class Duplicate(NamedTuple):
     """Two pseudonyms that may be the same person. They share an identifier if `number` is true, or
-    else family name, birth date and sex. `differs` lists conflicting Patient fields."""
+    else a family name and birth date, and do not differ in sex. `differs` lists the conflicts."""
 
     patient: bytes
     other: bytes
@@ -325,7 +325,7 @@ class KnownPatients:
             (min(ids), max(ids))
             for entries in self._persons.similar_patients()
             for left, right in combinations(entries, 2)
-            if left.person.sex and left.person.sex == right.person.sex
+            if "gender" not in contradictions(left.person, right.person)
             if len(ids := {survivor(state, owner_of(entry.record)) for entry in (left, right)}) == 2
             and not are_separated(state, *ids)
         )

@@ -30,7 +30,8 @@ from ledger.access.decision import (
     target_of,
 )
 from ledger.access.task_queries import identity_changes
-from ledger.identity.links import counterparts, person_of
+from ledger.identity.links import counterpart, counterparts, person_of
+from ledger.identity.persons import hospital_of
 from ledger.ids import emergency_summary, organization_owner, owner_of, restricted_category
 from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_record_erased
@@ -218,13 +219,26 @@ class Permissions:
         """Returns whether `patient` is one of several linked IDs, and has records that no consent
         fully releases to the requester. Restricted records do not count, because even their
         existence is hidden."""
-        if len(person_of(self._state, patient).ids) == 1:
-            return False
-        return any(
+        others = [other for other in person_of(self._state, patient).ids if other != patient]
+        return bool(others) and any(
             self._denial(Target(patient, group.category, group.author, None, None)) is None
+            and self._is_unexpectedly_withheld(group, others)
             for group in self.groups(patient)
             if not group.permit and group.category != restricted_category(patient)
         )
+
+    def _is_unexpectedly_withheld(self, group: Group, others: Collection[bytes]) -> bool:
+        """Returns False if the requester would also miss such records of a person with one ID, and
+        knows that: they have an emergency, or one hospital's merged IDs are all treated alike."""
+        hospital = hospital_of(self._state, group.owner)
+        is_joined = any(hospital_of(self._state, other) != hospital for other in others)
+        if is_joined and not self.has_emergency(group.owner):
+            return True
+        for other in others:
+            category = counterpart(self._state, group.category, group.owner, other)
+            if self._decide(Target(other, category, group.author, None, None)).permit:
+                return True
+        return False
 
     def has_emergency(self, patient: bytes) -> bool:
         """Returns whether the requester reads under an open emergency that covers `patient`."""

@@ -4,7 +4,7 @@ The first request logs one access per category and author before decrypting anyt
 later pages are served from the record index, like a search, and count as the same read.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -20,6 +20,7 @@ from gateway.fhir.search.query import PAGE
 from gateway.fhir.supported import LASTING_TYPES, SUPPORTED, known_type
 from gateway.index.search.search import Compartment
 from gateway.records.decrypting import Opened
+from gateway.records.permissions import Permissions
 from gateway.repository.client_ids import parse_search
 from gateway.repository.context import Context
 from gateway.repository.errors import unknown
@@ -45,6 +46,8 @@ from gateway.repository.searchsets import (
 from gateway.repository.unfetched import note_opened_older
 from ledger import queries
 from ledger.identity.links import person_of
+from ledger.identity.persons import hospital_of
+from ledger.schema.consent import CONSENT
 from ledger.schema.record import RECORD
 
 PARAMETERS: Final = ("start", "end", "_since", "_type", "_count", PAGE)
@@ -76,13 +79,13 @@ class _Parameters:
 @dataclass(frozen=True, slots=True, repr=False)
 class _Page:
     """One page of decrypted records. `total` is the number of records on all pages.
-    `is_whole` is false if the caller's access covers only part of the patient's record."""
+    `access` has the codes of the Bundle's tags."""
 
     records: tuple[bytes, ...]
     opened: Mapping[bytes, Opened]
     total: int
     following: Position | None
-    is_whole: bool
+    access: tuple[str, ...]
 
 
 async def everything(context: Context, fhir_id: str, inputs: Inputs) -> Resource:
@@ -125,9 +128,7 @@ async def _page(
     else:  # The index may have been rebuilt, or a consent given, since the first page.
         opened, _ = await opened_for(context, Scope((parameters.owner,), ()))
     logged = await context.logged([parameters.owner])
-    found, is_whole = await context.in_search_thread(
-        partial(_records, logged, parameters, position)
-    )
+    found, access = await context.in_search_thread(partial(_records, logged, parameters, position))
     read = await read_page(context, found.matches, opened, is_continued=True)
     if read is None:
         return None
@@ -135,7 +136,7 @@ async def _page(
     page = tuple(record for record in found.matches if record in read)
     if not page:
         context.omitted.check_empty_list()
-    return _Page(page, read, found.at_least, found.next, is_whole)
+    return _Page(page, read, found.at_least, found.next, access)
 
 
 async def open_patient(context: Context, patient: bytes, count: int) -> dict[bytes, Opened]:
@@ -177,7 +178,7 @@ async def open_patient(context: Context, patient: bytes, count: int) -> dict[byt
 
 def _records(
     context: Context, parameters: _Parameters, position: Position | None
-) -> tuple[SearchResult, bool]:
+) -> tuple[SearchResult, tuple[str, ...]]:
     outside = dict(_outside(context, parameters)) if parameters.outside else {}
     with context.view() as view:
         owners, may_read = (
@@ -185,13 +186,34 @@ def _records(
             partial(context.caller.may, "r"),
         )
         wanted = Compartment(owners, parameters.since_ms, parameters.types, outside, may_read)
-        is_whole = all(map(view.permissions.covers_whole_record, owners))
+        access = tuple(dict.fromkeys(_access_codes(context, view.permissions, owners)))
         found = view.compartment(wanted, parameters.count, position)
         entries = [queries.record(view.state, record) for record in found.matches]
         count = context.store.reader.decider.count_fitting(entries)
         if count < len(entries):
             found = view.compartment(wanted, count, position)
-        return found, is_whole
+        return found, access
+
+
+def _access_codes(
+    context: Context, permissions: Permissions, owners: Sequence[bytes]
+) -> Iterator[str]:
+    """Yields `partial` if the caller's access covers only part of the record. A caller who prefers
+    `person` also gets what permits the read, and `elsewhere` if another member knows the person."""
+    if not all(map(permissions.covers_whole_record, owners)):
+        yield "partial"
+    if not context.caller.wants_persons:
+        return
+    for owner in owners:
+        if hospital_of(permissions.state, owner) != context.store.chain.member:
+            yield "elsewhere"
+        for group in permissions.groups(owner):
+            decision = group.decision
+            if decision is None or decision.basis is None:
+                continue
+            cited = decision.cited if decision.basis == "consent" else None
+            consent = CONSENT.get(permissions.state, cited) if cited else None
+            yield consent.by_staff.kind if consent and consent.by_staff else decision.basis
 
 
 def _outside(context: Context, parameters: _Parameters) -> Iterator[tuple[str, Criterion]]:
@@ -214,8 +236,9 @@ def _bundle(context: Context, page: _Page, included: Included, links: list[Value
         "total": Number(str(page.total)),
         "link": links,
     }
-    if not page.is_whole:
-        bundle["meta"] = {"tag": [{"system": "urn:medlock:access", "code": "partial"}]}
+    if page.access:
+        tags: list[Value] = [{"system": "urn:medlock:access", "code": code} for code in page.access]
+        bundle["meta"] = {"tag": tags}
     sees_drugs = context.caller.may("r", "Medication")
     entries: list[Value] = [
         search_entry(

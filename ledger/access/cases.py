@@ -1,11 +1,12 @@
 """Lists emergencies, disputes and erasures by organization and time, for compliance reports."""
 
 from collections.abc import Iterator
+from hashlib import sha256
 from itertools import islice, takewhile
 from typing import Final
 
 from chain.codec import Record
-from chain.types import MemberId, Milliseconds
+from chain.types import Hash, MemberId, Milliseconds
 from ledger.ids import TIME_BYTES, organization_owner
 from ledger.request import Request
 from ledger.schema.care import (
@@ -31,6 +32,7 @@ class Case(Record, frozen=True):
 
     `organization` made the emergency, transfer or disputed access. `outcome` is the review's result
     (null until then), or an erasure's status. Only emergencies and transfers have a deadline.
+    An erasure is listed once for each of the person's ids, each time with the same `request`.
     """
 
     kind: CaseKind
@@ -39,6 +41,7 @@ class Case(Record, frozen=True):
     due_ms: Milliseconds | None
     settled_ms: Milliseconds | None
     outcome: Outcome | ErasureStatus | None
+    request: Hash | None = None
 
 
 def list_case(request: Request, kind: CaseKind, case: bytes, *members: str | None) -> None:
@@ -82,7 +85,9 @@ def _case(state: EntryReader, listed: ListedCaseEntry) -> Case:
     if listed.kind == "erasure":
         erasure = ERASURE.get(state, listed.case)
         assert erasure is not None, "an indexed erasure is missing from the state"
-        return Case("erasure", None, erasure.requested_ms, None, erasure.ended_ms, erasure.status)
+        request = sha256(erasure.request).digest()  # The id itself names the patient.
+        opened_ms, ended_ms = erasure.requested_ms, erasure.ended_ms
+        return Case("erasure", None, opened_ms, None, ended_ms, erasure.status, request)
     access = ACCESS.get(state, listed.case)
     dispute = DISPUTE.get(state, listed.case)
     assert access is not None, "an indexed access is missing from the state"

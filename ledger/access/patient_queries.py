@@ -4,6 +4,7 @@ Accesses are sorted by time, and everything else by id. Use a table's `page` met
 """
 
 from collections.abc import Iterator
+from heapq import merge
 from itertools import islice, takewhile
 from typing import Final, Literal, NamedTuple
 
@@ -134,6 +135,20 @@ def newest_accesses_of(
         high, end_ms = min(high, access_order(after)), min(end_ms, logged_ms(after) + 1)
     own = list(islice(_logged_backward(state, patient, period.start_ms, end_ms, high), limit))
     return tuple(_with_moved(state, patient, own, low, high)[::-1][:limit])
+
+
+def accesses_citing(
+    state: StateReader, cited: bytes, since_ms: int, after: bytes = b""
+) -> Iterator[tuple[bytes, AccessEntry]]:
+    """Yields (access id, entry) for the accesses that rest on the consent or emergency `cited`,
+    under any of the person's ids, oldest first. `after` is the last id of the previous page."""
+    low, high = max(time_bytes(since_ms), access_order(after)), time_bytes(ALWAYS.end_ms)
+    patients = person_of(decoded(state), owner_of(cited)).ids
+    logs = (_logged(state, patient, low, high) for patient in patients)
+    for access, raw in merge(*logs, key=lambda logged: access_order(logged[0])):
+        entry = ACCESS.decode(raw)
+        if entry.cited == cited:
+            yield access, entry
 
 
 def _logged_backward(

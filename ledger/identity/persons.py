@@ -13,10 +13,12 @@ from ledger.identity.links import Person, add_link, person_of, remove_link
 from ledger.identity.proxies import check_registered
 from ledger.records.scopes import check_not_erased, end_epochs
 from ledger.request import Request
+from ledger.schema.identity import PRINCIPAL
 from ledger.schema.identity_change import UNDOING, IdentityChangeEntry
 from ledger.schema.person import JOINED_IDS_MAX, PERSON_IDS_MAX, LinkKind, PatientLink
 from ledger.schema.table import time_bytes
 from ledger.state import EntryReader, EntryScanner
+from ledger.succession import acting_for
 
 
 def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> None:
@@ -209,3 +211,21 @@ def _new_link(
 def survivor(state: EntryReader, patient: bytes) -> bytes:
     """Returns the id that `patient` was merged into, or `patient` itself."""
     return person_of(state, patient).survivor(patient)
+
+
+def id_in_use(state: EntryReader, patient: bytes, member: str | None) -> bytes:
+    """Returns the one id under which the staff of `member` see the person who has the id `patient`:
+    their hospital's own if there is one, or else the card's. It is never one that was merged."""
+    person = person_of(state, patient)
+    if len(person.ids) == 1:
+        return patient
+    own = (linked for linked in person.ids if hospital_of(state, linked) == member)
+    return person.survivor(next(own, person.ids[0]))
+
+
+def hospital_of(state: EntryReader, patient: bytes) -> str | None:
+    """Returns the member that registered `patient`, or its successor. None if the id is unknown."""
+    entry = PRINCIPAL.get(state, patient)
+    if entry is None:
+        return None
+    return acting_for(state, entry.organization) or entry.organization

@@ -1,6 +1,8 @@
 """Routes for a patient's consents, their access log, and access decisions."""
 
+from collections.abc import Iterator
 from hashlib import sha256
+from itertools import islice
 from typing import Final, get_args
 
 from client import endpoints
@@ -15,16 +17,20 @@ from client.models.patients import (
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.access.care_relationships import is_grantee
-from ledger.access.consents import overriding
+from ledger.access.consents import listed_consents, overriding, revokers
 from ledger.access.decision import EXEMPTIONS, WHY, Actor, Target, decide, exemptions, target_of
 from ledger.access.looks import earlier_in_look
+from ledger.identity.links import counterpart, person_of
+from ledger.identity.persons import id_in_use, survivor
+from ledger.identity.proxies import appointments_over
 from ledger.ids import grantee_of, logged_ms, owner_of
 from ledger.records.scopes import is_closed
-from ledger.schema.consent import CONSENT, AccessEntry, ConsentEntry
+from ledger.schema.care import EMERGENCY
+from ledger.schema.consent import CONSENT, AccessedContent, AccessEntry, ConsentEntry
 from ledger.schema.fields import ALWAYS, Period, Purpose
 from ledger.schema.identity import OWNER, PROXY_KINDS
 from ledger.schema.table import time_bytes
-from ledger.state import StateReader, decoded
+from ledger.state import EntryReader, StateReader, decoded
 from node.api.auth.access import PATIENT_DATA
 from node.api.auth.visibility import acts_for, check_owner, may_see
 from node.api.routes.records import CATEGORY_KEY, RECORD_ID, describe_principal
@@ -101,6 +107,30 @@ async def list_accesses(call: Call) -> Page[ListedAccess]:
     return await read_page(call, rows, lambda _, item: item)
 
 
+@ROUTES.get(
+    endpoints.EMERGENCY_ACCESSES,
+    PATIENT_DATA,
+    identifier("id", 32, "the ID of an emergency, or of a transfer's review"),
+    *paginated(40),
+)
+async def list_emergency_accesses(call: Call) -> Page[ListedAccess]:
+    """Lists what was read under an emergency or a transfer, oldest first.
+
+    It covers all of the person's IDs.
+    """
+    case = call.arguments["id"]
+    entry = await read_state(call, lambda state: EMERGENCY.get(decoded(state), case))
+    if entry is None or not await may_see(call, owner_of(case), "consent"):
+        raise not_found("emergency", "path.id")
+
+    def rows(state: StateSnapshot, limit: int, after: bytes) -> list[tuple[bytes, ListedAccess]]:
+        view, cited = decoded(state), entry.transfer or case
+        found = patient_queries.accesses_citing(view, cited, entry.opened_ms, after)
+        return [(row[0], listed_access(view, *row)) for row in islice(found, limit)]
+
+    return await read_page(call, rows, lambda _, item: item)
+
+
 @ROUTES.get(endpoints.RECORD_DECISION, PATIENT_DATA, RECORD_ID, *_READER)
 async def explain_record_decision(call: Call) -> ExplainedDecision:
     """Explains whether someone may read a record now."""
@@ -140,16 +170,26 @@ def exemptions_of(
 
 
 def listed_access(
-    state: StateReader, access: bytes, entry: AccessEntry, from_ms: int = 0
+    state: StateReader,
+    access: bytes,
+    entry: AccessEntry,
+    from_ms: int = 0,
+    member: str | None = None,
 ) -> ListedAccess:
     """Returns the access log `entry`, whose ID is `access`, with its reader and any dispute, for a
-    list that starts at `from_ms`."""
+    list that starts at `from_ms`. The list is for `member`, by default the reader's."""
     reader = describe_principal(
         state, owner_of(access), entry.actor, entry.organization, entry.named
     )
     dispute = patient_queries.dispute(state, access)
     continues, _ = next(earlier_in_look(state, access, entry, from_ms), (None, None))
-    return ListedAccess(access, logged_ms(access), reader, entry, dispute, continues)
+    view, patient = decoded(state), owner_of(access)
+    person = id_in_use(view, patient, member or entry.organization)
+    parts = tuple(
+        AccessedContent(counterpart(view, content.category, patient, person), content.author)
+        for content in entry.contents
+    )
+    return ListedAccess(access, logged_ms(access), reader, entry, dispute, continues, person, parts)
 
 
 def listed_consent(
@@ -175,15 +215,49 @@ def listed_consent(
         entry,
         exemptions_of(state, consent, entry),
         "erased" if is_void else status,
-        _decision_of(consent, entry, is_app=is_app),
+        _decision_of(decoded(state), consent, entry, is_app=is_app),
+        id_in_use(decoded(state), owner_of(consent), call.authenticated.member),
+        tuple(_recorded_alike(call, state, consent, entry)),
     )
 
 
-def _decision_of(consent: bytes, entry: ConsentEntry, *, is_app: bool) -> bytes:
+def _recorded_alike(
+    call: Call, state: StateSnapshot, consent: bytes, entry: ConsentEntry
+) -> Iterator[bytes]:
+    """Yields the active consents under the person's other merged IDs that staff recorded like this
+    one, and that the caller may revoke. The ledger replaces such a consent only under one ID."""
+    if entry.by_staff is None:
+        return
+    view, owner, at_ms = decoded(state), owner_of(consent), call.next_block_ms(state)
+    for patient in person_of(view, owner).merged(owner):
+        if patient == owner or not _may_revoke(call, view, patient, at_ms):
+            continue
+        for other, alike in listed_consents(view, patient, grantee_of(consent)).items():
+            if _origin_of(alike) == _origin_of(entry) and alike.is_active(at_ms):
+                yield other
+
+
+def _may_revoke(call: Call, state: EntryReader, patient: bytes, at_ms: int) -> bool:
+    caller = call.authenticated
+    if caller.kind not in PROXY_KINDS:
+        return True  # Staff may revoke all such consents or none, since the parties are the same.
+    appointing = [who for who, _ in appointments_over(state, patient, caller.principal, at_ms)]
+    return not {caller.principal, *appointing}.isdisjoint(revokers(state, patient, at_ms))
+
+
+def _origin_of(entry: ConsentEntry) -> str:
+    """Returns the kind and the hospital of a consent that staff recorded, or else ""."""
+    return "" if entry.by_staff is None else f"{entry.by_staff.kind} {entry.by_staff.hospital}"
+
+
+def _decision_of(state: EntryReader, consent: bytes, entry: ConsentEntry, *, is_app: bool) -> bytes:
     """Returns a value that is the same for all consents that make up one decision."""
     if entry.effect == "deny":
         return sha256(consent).digest()  # Lifting one block must never lift another.
-    occasion = b"" if is_app else entry.granted_by + time_bytes(entry.granted_ms)
+    if entry.by_staff is not None:
+        occasion = survivor(state, owner_of(consent)) + _origin_of(entry).encode()
+    else:
+        occasion = b"" if is_app else entry.granted_by + time_bytes(entry.granted_ms)
     return sha256(grantee_of(consent) + occasion).digest()
 
 

@@ -6,6 +6,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from chain.card import card_fingerprint
+from chain.genesis import PARAMETER_RANGES
 from client import endpoints
 from client.models.consortium import (
     Consortium,
@@ -13,6 +14,7 @@ from client.models.consortium import (
     OrganizationList,
     OrganizationSummary,
     PrincipalDetails,
+    ProposedParameter,
     RemainingGoods,
     StaffMember,
 )
@@ -24,7 +26,13 @@ from ledger.identity.links import person_of
 from ledger.ids import organization_owner
 from ledger.records.scopes import is_closed
 from ledger.request import is_blocked
-from ledger.schema.consortium import OrganizationAdmit, OrganizationRemove, OrganizationRestore
+from ledger.schema.consortium import (
+    OrganizationAdmit,
+    OrganizationRemove,
+    OrganizationRestore,
+    ParametersChange,
+    Subject,
+)
 from ledger.schema.identity import PROXY_KINDS
 from ledger.state import StateReader, decoded
 from ledger.succession import acting_for
@@ -150,7 +158,9 @@ async def get_proposal(call: Call) -> CountedProposal:
         card = None
         if isinstance(subject, OrganizationAdmit | OrganizationRestore):
             card = card_fingerprint(subject.card)
-        return CountedProposal(proposal, entry, votes, count.voters, count.needed, card, None)
+        changed = tuple(_proposed_parameters(state, subject))
+        voters, needed = count.voters, count.needed
+        return CountedProposal(proposal, entry, votes, voters, needed, card, None, changed)
 
     counted = await read_state(call, read)
     removal = counted.entry.subject
@@ -163,6 +173,15 @@ async def get_proposal(call: Call) -> CountedProposal:
     except ViewUnavailable:  # Members must be able to vote during a rebuild.
         goods = RemainingGoods((), (), (), is_complete=False)
     return replace(counted, goods=goods)
+
+
+def _proposed_parameters(state: StateReader, subject: Subject) -> Iterator[ProposedParameter]:
+    if not isinstance(subject, ParametersChange):
+        return
+    current = queries.parameters(state)
+    for proposed in subject.values:
+        name, meaning = proposed.name, PARAMETER_RANGES[proposed.name].meaning
+        yield ProposedParameter(name, meaning, getattr(current, name), proposed.value)
 
 
 def _remaining_goods(snapshot: Snapshot, member: str) -> RemainingGoods:

@@ -32,6 +32,7 @@ from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
 from ledger.identity import key_changes
 from ledger.identity.changes import may_object
 from ledger.identity.links import category_pairs, person_of
+from ledger.identity.persons import survivor
 from ledger.identity.proxies import check_registered
 from ledger.ids import organization_owner, owner_of
 from ledger.records import careplans
@@ -81,8 +82,22 @@ async def _patient_page[T](
 
 @ROUTES.get(endpoints.REQUESTS, PATIENT_DATA, *_BY_CASE)
 async def list_access_requests(call: Call) -> Page[Any]:
-    """Lists the requests for access to a patient's records, with the patient's responses."""
-    return await _patient_page(call, ACCESS_REQUEST, endpoints.REQUESTS.item, "consent")
+    """Lists the requests for access to a patient's records, with the patient's responses.
+
+    Staff who may not see the patient get only the requests of their own organization.
+    """
+    owner, caller = call.arguments["owner"], call.authenticated
+    if caller.kind in PROXY_KINDS or await may_see(call, owner, "consent"):
+        return await _patient_page(call, ACCESS_REQUEST, endpoints.REQUESTS.item, "consent")
+    own = await read_page(
+        call,
+        lambda state, *page: ACCESS_REQUEST.page(state, owner, *page),
+        endpoints.REQUESTS.item,
+        lambda row: row[1].organization == caller.member,
+    )
+    if not (own.items or own.next or call.arguments["after"]):
+        raise not_found("owner", "path.owner")
+    return own
 
 
 @ROUTES.get(endpoints.EMERGENCIES, PATIENT_DATA, *_BY_CASE)
@@ -238,7 +253,8 @@ async def get_identity(call: Call) -> IdentityStatus:
     def read(state: StateSnapshot) -> IdentityStatus:
         view = decoded(state)
         changed_ms = key_changes.changed_ms(view, owner) or None
-        return IdentityStatus(changed_ms, tuple(linked_ids(view, owner, call.next_block_ms(state))))
+        linked = tuple(linked_ids(view, owner, call.next_block_ms(state)))
+        return IdentityStatus(changed_ms, linked, is_retired=survivor(view, owner) != owner)
 
     return await read_state(call, read)
 
@@ -263,6 +279,7 @@ def linked_ids(state: EntryReader, owner: bytes, at_ms: int) -> Iterator[LinkedI
             right.others_ms if right and right.from_ms <= at_ms < right.others_ms else None,
             owner in revokers(state, linked_id, at_ms),
             tuple(Counterpart(*pair) for pair in category_pairs(state, owner, linked_id).items()),
+            is_retired=person.survivor(linked_id) != linked_id,
         )
 
 

@@ -17,6 +17,7 @@ from ledger.access import task_queries
 from ledger.access.care_relationships import may_know_of
 from ledger.access.cases import CURSOR_BYTES, Case, cases_of
 from ledger.identity.links import person_of
+from ledger.identity.persons import id_in_use
 from ledger.ids import owner_of
 from ledger.records.erasure_requests import obstacle_of
 from ledger.records.legal_holds import holds_on
@@ -55,13 +56,13 @@ ACCESS_FILTERS: Final = (
 @ROUTES.get(endpoints.REVIEWS_DUE, _AUDIT, MEMBER, *paginated(40))
 async def list_reviews_due(call: Call) -> Page[Any]:
     """Lists the break-glass accesses that an organization must review, most urgent first."""
-    return await _task_page(call, task_queries.reviews_due, endpoints.REVIEWS_DUE.item)
+    return await _page_by_person(call, task_queries.reviews_due, endpoints.REVIEWS_DUE.item)
 
 
 @ROUTES.get(endpoints.UNREVIEWED, _AUDIT, MEMBER, *paginated(40))
 async def list_unreviewed(call: Call) -> Page[Any]:
     """Lists an organization's own break-glass accesses that await review, oldest first."""
-    return await _task_page(call, task_queries.unreviewed_of, endpoints.UNREVIEWED.item)
+    return await _page_by_person(call, task_queries.unreviewed_of, endpoints.UNREVIEWED.item)
 
 
 @ROUTES.get(endpoints.SIGNED_REQUESTS, _AUDIT, MEMBER, *paginated(40))
@@ -71,7 +72,7 @@ async def list_signed_requests(call: Call) -> Page[Any]:
     def rows(state: StateSnapshot, *arguments: Any) -> Sequence[tuple[Any, ...]]:
         return task_queries.signed_requests(state, *arguments, at_ms=call.next_block_ms(state))
 
-    return await _task_page(call, rows, endpoints.SIGNED_REQUESTS.item)
+    return await _page_by_person(call, rows, endpoints.SIGNED_REQUESTS.item)
 
 
 @ROUTES.get(endpoints.TRANSFERS, _AUDIT, MEMBER, *PERIOD, *paginated(56))
@@ -112,9 +113,12 @@ async def list_incoming_transfers(call: Call) -> Page[ListedConsent]:
 async def list_open_disputes(call: Call) -> Page[ListedAccess]:
     """Lists the disputed accesses that an organization must resolve, oldest dispute first."""
 
-    def rows(state: StateReader, *arguments: Any) -> list[tuple[bytes, ListedAccess]]:
-        found = task_queries.disputes_open(state, *arguments)
-        return [(row.cursor, listed_access(state, row.access, row.entry)) for row in found]
+    def rows(state: StateReader, member: str, *page: Any) -> list[tuple[bytes, ListedAccess]]:
+        found = task_queries.disputes_open(state, member, *page)
+        return [
+            (place, listed_access(state, access, entry, member=member))
+            for place, access, entry in found
+        ]
 
     return await _task_page(call, rows, lambda item: item)
 
@@ -160,7 +164,7 @@ async def list_pending_erasures(call: Call) -> Page[PendingErasure]:
             for place, part, entry in found
         ]
 
-    return await _task_page(call, rows, PendingErasure)
+    return await _page_by_person(call, rows, PendingErasure)
 
 
 def _holders(state: EntryReader, part: bytes) -> tuple[str, ...]:
@@ -180,7 +184,7 @@ async def list_open_identity_changes(call: Call) -> Page[ListedChange]:
 @ROUTES.get(endpoints.ACTIVE_HOLDS, _DATA_CONTROLLER, MEMBER, *paginated(40))
 async def list_active_holds(call: Call) -> Page[Any]:
     """Lists the active legal holds on an organization's patients and records, oldest first."""
-    return await _task_page(call, task_queries.holds_open, endpoints.ACTIVE_HOLDS.item)
+    return await _page_by_person(call, task_queries.holds_open, endpoints.ACTIVE_HOLDS.item)
 
 
 def access_page(state: StateReader, member: str, filters: Mapping[str, Any]) -> Page[ListedAccess]:
@@ -204,6 +208,18 @@ def _staff_accesses(
         first=int.from_bytes(filters["after"]),
     )
     return found, None if found.following is None else found.following.to_bytes(8).hex()
+
+
+async def _page_by_person[T](
+    call: Call, query: Callable[..., Any], item: Callable[..., T]
+) -> Page[T]:
+    """Like `_task_page`, for rows of a cursor, an ID and more. `item` gets the person last."""
+
+    def rows(state: StateSnapshot, member: str, *page: Any) -> list[tuple[Any, ...]]:
+        view, found = decoded(state), query(state, member, *page)
+        return [(*row, id_in_use(view, owner_of(row[1]), member)) for row in found]
+
+    return await _task_page(call, rows, item)
 
 
 async def _task_page[T](call: Call, query: Callable[..., Any], item: Callable[..., T]) -> Page[T]:

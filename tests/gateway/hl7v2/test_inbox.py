@@ -412,3 +412,22 @@ async def test_an_erasure_deletes_what_was_confirmed(ward: Ward) -> None:
     assert confirmations() == 1
     await erase(ward.harness, anna)
     await async_until(lambda: not confirmations())
+
+
+async def test_pages_of_the_list_come_in_either_order(ward: Ward) -> None:
+    async def paged(order: str) -> list[str]:
+        found, after = [], ""
+        while after is not None:
+            url = f"{ward.harness.a.runner.url}/v1/rejected-messages?order={order}&limit=2"
+            page = (await ward.harness.a.ask("GET", url + (after and f"&after={after}"))).document
+            found += [entry["time_ms"] for entry in page["items"]]
+            after = page["next"]
+        return found
+
+    await ward.accept(adt("A28", 1, pid()))
+    for number in range(5):
+        ward.harness.clock.now_s += number % 2
+        await reject(ward, oru(2, pid(name="Cole^Bob"), f"O{number}", K="4"))
+    oldest = await paged("oldest")
+    assert (len(oldest), oldest) == (5, sorted(oldest))
+    assert await paged("newest") == oldest[::-1]

@@ -152,13 +152,14 @@ async def test_emergency_for_the_card_opens_the_joined_summary(harness: Harness)
     await harness.finish(builder)
     urgent = {"Purpose-Of-Use": "ETREAT"}
     assert await shown(harness.a, card.hex(), "1", headers=urgent) == {"shown"}
-    assert await shown(harness.a, card.hex(), "1", "routine", headers=urgent) == {"warned"}
+    # As for any patient, only the warning of every emergency says that there may be more.
+    assert await shown(harness.a, card.hex(), "1", "routine", headers=urgent) == {"absent"}
     await undo(harness, guest, card)
     assert await shown(harness.a, card.hex(), "1", headers=urgent) == {"absent"}
 
 
 @pytest.mark.parametrize(("opened_for", "is_advised"), [("card", False), ("guest", True)])
-async def test_emergency_for_the_card_is_advised_only_if_none_is_open(
+async def test_an_emergency_warns_only_of_an_id_that_it_does_not_cover(
     harness: Harness, opened_for: str, is_advised: bool
 ) -> None:
     card, wallet = await harness.liz()
@@ -173,7 +174,7 @@ async def test_emergency_for_the_card_is_advised_only_if_none_is_open(
     await harness.finish(builder)
     path = f"/Observation?patient={owner.hex()}"
     reply = await site.get(path, headers={"Purpose-Of-Use": "ETREAT"})
-    assert WITHHELD in reply.body
+    assert (WITHHELD in reply.body) == is_advised
     assert (b"open an emergency" in reply.body) == is_advised
 
 

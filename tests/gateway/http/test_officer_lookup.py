@@ -27,6 +27,7 @@ async def test_officer_sees_only_name_birth_date_and_number_and_is_logged(harnes
     more = {"birthDate": "1970-01-02", "gender": "female", "address": [{"city": "Ulm"}]}
     liz = await registered(harness, patient("Liz") | more)
     person = {"id": liz, "name": "Anna Liz", "birth_date": "1970-01-02", "number": "Liz-1"}
+    person["corrected_ms"] = {}
     asked = [{"patients": [liz]}, {"number": " Liz-1 "}, {"number": liz[:6].upper()}]
     for count, body in enumerate(asked, 1):
         reply = await look_up(harness.a, **body)
@@ -56,7 +57,8 @@ async def test_details_are_withheld(harness: Harness, reason: str) -> None:
         await harness.finish(builder)
     at = harness.b if reason == "another hospital" else harness.a
     found = (await look_up(at, patients=[liz, other])).document
-    assert found["people"][0] == {"id": liz, "name": "", "birth_date": "", "number": ""}
+    nothing = {"name": "", "birth_date": "", "number": "", "corrected_ms": {}}
+    assert found["people"][0] == {"id": liz, **nothing}
     assert (found["differs"], lookups(harness, liz)) == ([], 0)
 
 

@@ -35,17 +35,20 @@ ABOUT_OTHER_THINGS = {
     "chain",
     "cosignings",
     "discovery",
+    "emergencies",
     "genesis",
     "history",
     "key-changes",
     "network",
+    "stock.csv",
     *("transactions", "receipts", "blocks", "state", "attachments", "members", "proposals"),
     *("principals", "events", "status", "time", "readiness", "evidence", "consensus", "peers"),
     *("gateway", "dev", "organizations", "items", "products", "parties"),
     *("shipments", "recalls", "lots", "verifications", "alerts", "supply", "stock", "notices"),
 }
 """`state`, `events` and `receipts` have their own tests below. `organizations` is for privacy
-officers (`test_privacy`), and `discovery` names no patient (`test_hiding`)."""
+officers (`test_privacy`), and `discovery` names no patient (`test_hiding`). An emergency lets its
+reviewers know of the patient, so `emergencies` has its own test (`test_persons`)."""
 TABLE = [
     route
     for route in ROUTES
