@@ -54,7 +54,8 @@ def _check_order(page: Page) -> None:
         if not node["ignored"]:
             order.append(node["role"]["value"])
     assert tuple(role for role in order if role in LANDMARKS) == LANDMARKS
-    content = [role for role in order[order.index("main") :] if "Text" not in role]
+    unspoken = ("StaticText", "InlineTextBox", "generic")
+    content = [role for role in order[order.index("main") :] if role not in unspoken]
     title = content.index("heading")
     assert content[title + 1] == "paragraph"
     assert not {"button", "link", "textbox"} & set(content[:title])

@@ -10,6 +10,7 @@ from playwright.sync_api import Browser, Page, Playwright, sync_playwright
 
 from tests.web.checks import loaded
 from tests.web.harness import CHROMIUM, NO_CHROMIUM, Consortium, Devices, launch
+from tests.web.people import enroll_staff
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -24,6 +25,11 @@ def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]
     shared.up()
     yield shared
     shared.down()
+
+
+@pytest.fixture(scope="module")
+def staff(consortium: Consortium) -> dict[str, str]:
+    return enroll_staff(consortium)
 
 
 @pytest.fixture(scope="module")

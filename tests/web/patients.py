@@ -95,6 +95,13 @@ def press(page: Page | Locator, button: str) -> None:
     page.get_by_role("button", name=button, exact=True).click()
 
 
+def open_choices(within: Page | Locator) -> None:
+    """Opens "What can I do?" for each read."""
+    choices = within.locator("details", has_text="What can I do?")
+    expect(choices.first).to_be_visible()
+    choices.evaluate_all("(all) => all.forEach((details) => { details.open = true; })")
+
+
 def go(page: Page, link: str) -> None:
     """Follows a link, and waits until the previous page is gone, so that it receives no input."""
     page.get_by_role("link", name=link, exact=True).click()

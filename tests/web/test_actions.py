@@ -7,6 +7,7 @@ from playwright.sync_api import expect
 
 from client.builder import ProxyScope
 from tests.support.randomness import random_bytes
+from tests.web import people
 from tests.web.checks import check, loaded
 from tests.web.patients import Patient, go, press, shows
 from tests.web.staff import open_emergency, propose_plan, scan
@@ -103,8 +104,10 @@ def test_a_double_tap_makes_one_patient(devices, doctor):
     assert len(page.evaluate(SEARCH, f"Patient?family={family}")) == 1
 
 
-@pytest.mark.parametrize("loss", [lose_request, lose_response])
-def test_a_reload_during_a_save_finishes_it_once(devices, doctor, loss):
+@pytest.mark.parametrize(
+    ("loss", "refusal"), [(lose_request, "was not sent"), (lose_response, "may exist")]
+)
+def test_a_reload_during_a_save_finishes_it_once(devices, doctor, loss, refusal):
     page, family = at_the_desk(devices, doctor)
     page.route(REGISTER, loss)
     register(page)
@@ -114,7 +117,7 @@ def test_a_reload_during_a_save_finishes_it_once(devices, doctor, loss):
     shows(page, UNCONFIRMED)
     expect(page.locator("[name=family]")).to_have_value(family)
     register(page)
-    expect(page.get_by_role("alert")).to_contain_text("was not sent")
+    expect(page.get_by_role("alert")).to_contain_text(refusal)
     page.unroute_all(behavior="wait")
     shows(page, SAVED)
     expect(page.locator("[name=family]")).to_have_value("")
@@ -124,7 +127,8 @@ def test_a_reload_during_a_save_finishes_it_once(devices, doctor, loss):
 def test_a_network_cut_and_a_reload_keep_the_form_and_send_one_request(
     consortium, devices, stranger
 ):
-    patient, reason = consortium.new_patient(), "Needs the last INR"
+    patient = people.register(consortium, "Jonas", people.new_family(), "--no-demo-wallet").id
+    reason = "Needs the last INR"
     page = devices.open(stranger, f"clinician/read?patient={patient}")
     form = page.locator("form[data-draft]")
     form.get_by_role("checkbox").check()
@@ -137,17 +141,18 @@ def test_a_network_cut_and_a_reload_keep_the_form_and_send_one_request(
     assert reason not in page.evaluate(STORAGE)
 
     page.reload()
-    expect(form.get_by_role("checkbox")).to_be_checked()
     expect(form.get_by_role("textbox")).to_have_value(reason)
     expect(form.get_by_role("combobox")).to_have_value("90")
-    form.get_by_role("checkbox").uncheck()
+    expect(form.get_by_role("checkbox"), "a confirmation is given again").not_to_be_checked()
+    form.get_by_role("checkbox").check()
     page.route(TRANSACTIONS, lose_response)
     form.locator(".actions button").click()
     shows(page, UNCONFIRMED)
     page.unroute_all(behavior="wait")
     expect(form).to_have_count(0)
     page.reload()
-    shows(devices.open(f"patient-{patient}", "patient/home"), "One thing is waiting")
+    expect(page.get_by_text("Your organization sent a signed form")).to_have_count(1)
+    page.get_by_text("Send another request").click()
     expect(form.get_by_role("textbox")).to_have_value("")
 
 

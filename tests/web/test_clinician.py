@@ -83,8 +83,8 @@ def test_explains_invalid_and_outdated_cards(
     scan(page, code.replace(patient.upper(), "0" * 32))
     shows(page, "This patient is not registered")
     scan(page, code[:-32] + "0" * 32)
-    shows(page, "Odalys Fenna Vantongeren (born 4 November 1971", "Check who the person is")
-    shows(page, "Your access covers only part of this record")
+    shows(page, "Odalys Fenna Vantongeren", "born 4 November 1971", "Check who the person is")
+    shows(page, "There may be parts that you are not allowed to see")
     expect(page.get_by_role("heading", level=2)).to_contain_text(
         ["Allergies", "Medicines", "results"]
     )

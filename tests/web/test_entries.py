@@ -213,7 +213,13 @@ def test_elements_are_shown_unless_they_are_known_to_be_minor(page: Page) -> Non
     ).inner_text()
     wanted = (
         *("INR below 3", "Proposal", "Allowed: no", "Unforeseen", "K < 3", "Haloperidol"),
-        *("Depot injection", "name is not available", "Left kidney", "Age 9", "MR unsafe"),
+        *(
+            "Depot injection",
+            "name was erased or is not available",
+            "Left kidney",
+            "Age 9",
+            "MR unsafe",
+        ),
         *("Hemolyzed", "Spinal fluid"),
     )
     assert [each for each in wanted if each not in record] == []
@@ -285,7 +291,8 @@ def test_clinician_and_patient_read_what_was_posted(
                 expect(tab.get_by_role("heading", name=title)).to_be_visible()
             shows(tab, *texts, "Anaphylaxis", "Scored tablet")
             expect(section(tab, medicines)).not_to_contain_text("Enoxaparin")
-            expect(section(tab, conditions).locator("h3").last).to_have_text("Sprain")
-        shows(tab, {"en-GB": " 5 on medicines", "de-DE": " 5 zu Medikamenten"}[locale])
+            expect(section(tab, conditions).first).to_contain_text("Epilepsy")
+        expect(section(tab, conditions).first).not_to_contain_text("Sprain")
+        expect(section(tab, medicines).locator("h3")).to_have_count(5)
     tab.locator(".resource summary").first.click()
     check(tab)

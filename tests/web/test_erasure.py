@@ -1,6 +1,6 @@
 """The erasure pages cover the whole person, and claim no more than has happened."""
 
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Page
 
 from client.wallets.wallet import recipient
 from ledger.schema.person import PatientMerge
@@ -36,13 +36,9 @@ def test_record_is_erased_only_with_its_merged_duplicate(
     page = patient.open("erase")
     ask(page)
     todo = devices.open(ADMINISTRATOR, "privacy/todo", "hospital-a")
-    approve_erasure(todo, patient.id, "is not complete")
-    shows(page, "4 of 4")
-    expect(page.get_by_text(f"{ERASED}.", exact=True)).to_have_count(0)
-    shows(page, "Only part of your record has been erased")
+    approve_erasure(todo, patient.id)
+    shows(page, ERASED, "4 of 4")
     check(page)
-    approve_erasure(todo, duplicate.id)
-    shows(page, ERASED)
     (request,) = patient.do("erasure", "list")["erasures"]
     erased = {part["patient"] for part in request["parts"] if part["hashes"]}
     assert erased == {patient.id, duplicate.id}

@@ -14,7 +14,7 @@ from tests.web.charts import plotted
 from tests.web.checks import PHONE, check, loaded
 from tests.web.every_page import every_page
 from tests.web.harness import ROOT, Consortium, Devices, wait
-from tests.web.patients import go, press, shows
+from tests.web.patients import go, open_choices, press, shows
 from web.libraries import STATIC
 
 CONTENT = (
@@ -68,7 +68,8 @@ def test_every_page_has_content_and_is_accessible(
     assert len(printed.splitlines()) <= 5
     for target, page in every_page(devices, printed, locale, as_each_user=is_english):
         assert page.locator("html").get_attribute("lang") == locale[:2]
-        assert page.locator("h1").inner_text().endswith("?")
+        is_chart = target.startswith("clinician/read")
+        assert page.locator("h1").inner_text().endswith("?") != is_chart
         assert not {"undefined", "null", "NaN"} & set(re.findall(r"\w+", page.inner_text("body")))
         text = page.inner_text("main")
         assert [it.gtin for it in PRODUCTS if it.gtin in text and it.name not in text] == [], target
@@ -145,6 +146,7 @@ def test_does_a_newcomers_tasks_and_takes_the_readme_pictures(
     follow("See who read your record")
     take("who-looked", 900, "Dr Bo Lind", "Dr Alex Moreau")
     reader = page.locator(".access", has_text="Dr Bo Lind")
+    open_choices(reader)
     press(reader, "Block this person")
     expect(reader.get_by_role("button", name="Block this person")).to_have_count(0)
     press(reader, "Stop their access")
@@ -164,7 +166,7 @@ def test_does_a_newcomers_tasks_and_takes_the_readme_pictures(
     press(page, "Marsh")
     shows(page, "Elena Marsh (born", "Peter Marsh (born")
     press(page, "Elena Marsh's card")
-    shows(page, "Allergy to penicillin")
+    take("chart", 1280, "Allergy to penicillin", "Latest results")
 
     go(page, "Switch user")
     follow("Check whether a pack may be dispensed")

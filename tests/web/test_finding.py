@@ -1,6 +1,7 @@
 """A clinician finds a person at other hospitals, and the person sees that and hides."""
 
 import json
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -101,7 +102,8 @@ def test_start_page_leads_a_clinician_of_b_to_an_allergy_from_a(
     break_glass(page)
     record = page.get_by_role("region", name="Hospital A")
     expect(record).to_contain_text("Allergy to cefazolin")
-    expect(record).to_contain_text("Amara Diallo (born 14 June 1990, Female)")
+    details = re.compile(r"Amara Diallo\s*born 14 June 1990 · \d+ years · Female")
+    expect(record.locator(".banner")).to_contain_text(details)
     expect(record).to_contain_text("Female")
     check(page)
     patient = page.url.partition("patient=")[2][:32]
@@ -217,6 +219,7 @@ def test_front_desk_and_a_proxy_hide_but_cannot_unhide(
     desk = devices.open("demo-doctor", f"clinician/desk?patient={patient}")
     for page in (desk, devices.open(proxy, "patient/permissions")):
         press(page, "Hide from other hospitals")
+        press(page, "Yes, hide them")
         shows(page, "cannot find this person", "Only they can undo")
         expect(page.get_by_role("button", name="other hospitals")).to_have_count(0)
         check(page)

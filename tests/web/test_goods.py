@@ -310,7 +310,7 @@ def test_pictures_follow_cooled_goods_through_an_excursion_and_a_recall(
     recall(goods.lot(gtin, "COLD"))
     expect(page.locator(".distribution li")).to_have_text(
         [
-            "At members that have not answered: 3 pieces",
+            "At members whose answer is awaited: 3 pieces",
             "In transit: 1 piece",
             "Returned or never shipped: 2 pieces",
         ]
@@ -695,7 +695,7 @@ def test_counts_asks_and_receives_damaged_and_unannounced_goods(
     expect(page.get_by_label("as damaged")).not_to_be_checked()
     page.goto(devices.url(None, f"goods/stock?id=01/{SCARCE}"))
     expect(figure(page, "Usable")).to_have_text(f"{115 + 19 + 10} doses")
-    expect(figure(page, "On hold")).to_have_text(f"{1 + 10} doses")
+    expect(figure(page, "On hold")).to_have_text(f"{1 + 10} doses Problem reported")
     expect(figure(page, "On the way")).to_have_text("20 doses")
     go(page, "Goods in")
     shows(page, "Steps that do not add up yet", "Pack 1107")

@@ -1,5 +1,6 @@
 """The inbox page, and the warning on a record that leads to it."""
 
+import re
 import socket
 
 import pytest
@@ -54,7 +55,7 @@ def test_bobs_result_is_one_retry_away_from_roberts_record(
     assert [feed.send("robert"), feed.send("bob")] == ["AA", "AE"]
     page = open_record(devices, doctor, feed)
     main = page.get_by_role("main")
-    shows(page, WARNING, "there may be allergies and medicines that you cannot see")
+    shows(page, WARNING, "Some may be missing")
     expect(main).not_to_contain_text("could not be opened")
     expect(main).not_to_contain_text("Potassium")
     check(page)
@@ -109,7 +110,7 @@ def test_markup_stays_text_and_a_dismissal_ends_the_warning(
     main = page.get_by_role("main")
     shows(page, WARNING)
     go(page, "Inbox")
-    newest = page.get_by_role("row", name="laboratory").first
+    newest = page.get_by_role("row", name="laboratory").last
     expect(newest).to_contain_text("details differ")
     expect(main).not_to_contain_text("Ames")
     newest.get_by_role("link").click()
@@ -123,7 +124,7 @@ def test_markup_stays_text_and_a_dismissal_ends_the_warning(
     press(page, "Dismiss")
     shows(page, "The message was dismissed.")
     go(page, "Open the record")
-    shows(page, "Robert Ames", "you can see no current entry on allergies")
+    expect(page.locator(".banner .allergies")).to_have_text("Allergies: no entry that you can see.")
     expect(main).not_to_contain_text(WARNING)
     page.go_back()
     shows(page, "This message is no longer in the inbox.")
@@ -159,3 +160,19 @@ def test_the_patient_and_another_hospital_are_warned_and_see_no_flag(
     (entry, *_) = consortium.do(doctor, "inbox", "list")["entries"]
     consortium.do(doctor, "inbox", "dismiss", entry["id"])
     until(lambda: patient.do("record", "list", "--patient", patient.id) == before)
+
+
+def test_rows_show_sender_wait_and_cause_oldest_first_and_no_patient(
+    devices: Devices, consortium: Consortium, doctor: str
+) -> None:
+    feed = Feed(consortium)
+    assert feed.send("robert") == "AA"
+    assert [feed.send("bob"), feed.send("bob", "Cole^Robert")] == ["AE", "AA"]
+    page = devices.open(doctor, "clinician/inbox")
+    older, newer = page.locator("tbody tr").nth(-2), page.locator("tbody tr").last
+    expect(older).to_contain_text(
+        re.compile("(second|minute).*laboratory.*Not stored.*details differ")
+    )
+    expect(newer).to_contain_text("To be checked")
+    expect(page.get_by_role("main")).not_to_contain_text(re.compile("Ames|Cole|Potassium"))
+    check(page)

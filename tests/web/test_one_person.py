@@ -1,127 +1,42 @@
 """One person is one person on every page, however many IDs they have."""
 
-import json
 import re
-from dataclasses import dataclass
 
 import pytest
 from playwright.sync_api import Page, expect
 
-from client.builder import ProxyScope
-from tests.support.randomness import random_bytes
 from tests.web.checks import check, loaded
-from tests.web.harness import Consortium, Devices, wait
-from tests.web.patients import Patient, go, press, shows
+from tests.web.harness import Consortium, Devices
+from tests.web.patients import go, open_choices, press, shows
+from tests.web.people import (
+    BORN,
+    ON_CARD,
+    Registered,
+    appoint,
+    do,
+    joined,
+    merge,
+    new_family,
+    put,
+    register,
+    search,
+    show_all,
+    visit,
+)
 from tests.web.staff import case, decide, open_emergency, propose_plan
 
-BORN = "1980-02-03"
-ON_CARD = ("--category", "emergency-summary")
 NAME_PART = {"extension": [{"url": "urn:example:name-part", "valueString": "Putten"}]}
-
-
-def do(consortium: Consortium, who: str, *arguments: object, stdin: str = ""):
-    """Runs a command once every node has the blocks so far."""
-    wait(consortium.wait_for_agreement())
-    done = consortium.do(who, *arguments, stdin=stdin)
-    wait(consortium.wait_for_agreement())
-    return done
-
-
-def put(consortium: Consortium, member: str, resource: dict, *options: str) -> dict:
-    file = consortium.path.parent / "person.json"
-    file.write_text(json.dumps(resource))
-    return do(consortium, member, "record", "put", file, *options)["records"][0]
-
-
-@dataclass
-class Registered:
-    id: str
-    number: str
-
-    @property
-    def wallet(self) -> str:
-        return f"patient-{self.id}"
-
-
-def new_family() -> str:
-    return "Berg" + "".join(chr(ord("a") + byte % 26) for byte in random_bytes(6))
-
-
-def register(
-    consortium: Consortium, given: str, family: str, *options: str, member: str = "hospital-a"
-) -> Registered:
-    """Registers a Patient who lists a maiden name and an insurer's number first."""
-    number = f"MRN-{random_bytes(4).hex()}"
-    resource = {
-        "resourceType": "Patient",
-        "name": [
-            {"use": "maiden", "given": [given], "family": f"Schmidt{family}"},
-            {"use": "official", "given": [given], "family": family},
-        ],
-        "identifier": [
-            {"system": "urn:example:insurer", "value": f"INS-{random_bytes(4).hex()}"},
-            {"system": f"urn:example:{member}:mrn", "value": number},
-        ],
-        "gender": "male",
-        "birthDate": BORN,
-    }
-    return Registered(put(consortium, member, resource, *options)["patient"], number)
-
-
-@pytest.fixture(scope="module")
-def staff(consortium: Consortium) -> dict[str, str]:
-    return {
-        f"{kind} {letter}": consortium.new_staff(kind, f"hospital-{letter}")
-        for kind in ("clinician", "auditor")
-        for letter in "ab"
-    }
-
-
-def merge(consortium: Consortium, staff: dict, old: Registered, kept: Registered) -> None:
-    proposal = do(consortium, staff["clinician a"], "patient", "merge", old.id, "--into", kept.id)
-    do(consortium, staff["auditor a"], "identity", "approve", proposal["change"])
-    do(consortium, kept.wallet, "identity", "complete", proposal["change"], "--yes")
-
-
-def joined(
-    consortium: Consortium, staff: dict, card: Registered, family: str, *options: str
-) -> Registered:
-    """Returns hospital B's own record of the person, joined to their `card`."""
-    own = register(consortium, "Jonas", family, "--no-demo-wallet", *options, member="hospital-b")
-    do(consortium, card.wallet, "consent", "grant", "hospital-b")
-    proposal = do(consortium, staff["clinician b"], "patient", "join", own.id, "--into", card.id)
-    do(consortium, staff["auditor b"], "identity", "approve", proposal["change"])
-    do(consortium, card.wallet, "identity", "complete", proposal["change"], "--yes")
-    return own
-
-
-def appoint(consortium: Consortium, person: Registered, known: str | None = None) -> str:
-    """Appoints a new trusted person, or the owner of the wallet `known`, who may read."""
-    return Appointing(consortium, person).appoint(ProxyScope(("read",)), known)
-
-
-class Appointing(Patient):
-    """Lends a `Patient`'s steps to a person who is already registered."""
-
-    def __init__(self, consortium: Consortium, person: Registered) -> None:
-        self.consortium, self.id, self.name = consortium, person.id, person.wallet
-
-
-def visit(page: Page, address: str) -> None:
-    page.evaluate("(address) => { location.hash = `#/${address}`; }", address)
-    page.wait_for_function("() => document.querySelector('main')?.dataset.address == location.hash")
-    loaded(page)
-
-
-def search(page: Page, name: str) -> None:
-    page.get_by_label("Name", exact=True).fill(name)
-    press(page, "Search")
 
 
 def open_staff_pages(page: Page, patient: str, person: re.Pattern, *, is_merged: bool) -> None:
     for address in ("read", "plan", "transfer", "repair", "correct", "desk"):
         visit(page, f"clinician/{address}?patient={patient}")
-        expect(page.locator(".answer"), address).to_contain_text(person)
+        if address != "desk":
+            name, details = page.locator(".banner > div").first.locator("> *").all_inner_texts()
+            born, *_, number = details.split(" · ")
+            assert person.fullmatch(f"{name} ({born}, {number})"), address
+        if address != "read":
+            expect(page.locator(".answer"), address).to_contain_text(person)
         expect(page.get_by_text("was merged into")).to_have_count(int(is_merged))
         if address == "plan":
             shows(page, "Walk daily")
@@ -146,14 +61,6 @@ def open_patient_pages(
         shows(trusted, card.id[:6].upper())
     # Opening the name is a logged read, which the other pages do not make by themselves.
     expect(trusted.get_by_role("heading", name="Record of")).to_have_text(f"Record of {name}")
-
-
-def show_all(page: Page) -> None:
-    """Expands every list, because other tests' cases may fill its first part."""
-    loaded(page)
-    more = page.get_by_role("button", name="Show more")
-    while more.count():
-        more.first.click()
 
 
 def open_to_do(page: Page, code: str, own: Registered, person: re.Pattern) -> None:
@@ -194,12 +101,12 @@ def open_erasure_request(
     expect(request).to_have_count(0)
 
 
-def open_logs(page: Page, actor: str, card: Registered, ids: list[str], family: str) -> None:
+def open_logs(page: Page, actor: str, own: Registered, ids: list[str], family: str) -> None:
     """Opens the officer's pages that show no names, because each name is a logged read."""
     visit(page, f"privacy/accesses?actor={actor}")
     show_all(page)
     shown = page.get_by_role("table").first.locator("summary").all_inner_texts()
-    assert set(shown) == {f"Patient {card.id[:6].upper()}"}
+    assert set(shown) == {f"Patient {own.id[:6].upper()}"}
     totals = page.locator(".totals").first.locator("tbody tr > *")
     expect(totals.nth(2), "the number of patients").to_have_text("1")
     expect(page.get_by_role("main")).not_to_contain_text(family)
@@ -264,14 +171,14 @@ def test_every_page_names_the_same_person(
         )
     visit(page, f"clinician/read?patient={ids[0]}")
     open_emergency(page, "Unconscious")
-    expect(page.locator(".answer")).to_contain_text(f"{name} (born")
+    expect(page.locator("h1")).to_have_text(name)
     expect(page.locator(".answer")).to_contain_text("male", ignore_case=True)
     expect(page.get_by_role("main")).not_to_contain_text(f"Jo {family}")
 
     open_patient_pages(consortium, devices, card, family)
 
     officer = devices.open(staff[f"auditor {letter}"], "privacy/report")
-    open_logs(officer, consortium.wallet(doctor).principal.hex(), card, ids, family)
+    open_logs(officer, consortium.wallet(doctor).principal.hex(), own, ids, family)
     for code in (ids[0], card.id[:6]):
         open_to_do(officer, code, own, person)
     open_erasure_request(consortium, officer, card, own, person)
@@ -410,7 +317,9 @@ def test_whoever_decides_on_a_report_can_read_it(
     phone = devices.open(card.wallet, "patient/accesses")
     loaded(phone)
     reports = phone.get_by_role("button", name="This looks wrong")
+    open_choices(phone)
     for _ in range(reports.count()):
+        open_choices(phone)
         reports.first.click()
         phone.get_by_label("What looks wrong?").fill("Never met them")
         press(phone, "Send to a privacy officer")
@@ -418,7 +327,11 @@ def test_whoever_decides_on_a_report_can_read_it(
         loaded(phone)
     assert any(access["id"].startswith(own.id) for access in log)
     officer = devices.open(staff["auditor a"], "privacy/todo")
-    expect(officer.get_by_role("article", name=own.id[:6]).first).to_contain_text("Never met them")
+    show_all(officer)
+    # Hospital A sees the reports about both IDs under its own.
+    disputes = officer.get_by_role("article", name=card.id[:6])
+    expect(disputes).to_contain_text(["Never met them"])
+    expect(disputes.get_by_text("locked for other people")).to_have_count(0)
 
 
 def test_a_trusted_persons_page_never_switches_to_someone_else(

@@ -95,7 +95,7 @@ def test_names_the_member_that_an_uncovered_record_needs(
     doctor.get_by_label("Reason").fill("Unconscious")
     press(doctor, "Open emergency access")
     doctor.get_by_text("The server of Hospital A").wait_for()
-    shows(doctor, "there may be allergies and medicines that you cannot see")
+    shows(doctor, "Some may be missing")
     expect(doctor.get_by_role("main")).not_to_contain_text("no current entry on allergies")
 
     # Four validators have no quorum without both an author and a custodian, so this is simulated.

@@ -17,6 +17,7 @@ from tests.support.randomness import random_bytes
 from tests.web.checks import check
 from tests.web.harness import SAMPLES, Consortium, Devices, wait
 from tests.web.patients import Patient, compare, go, link_on, new_phone, press, shows
+from tests.web.people import new_family
 from tests.web.staff import approve_change, case
 
 PASSPHRASE = "marmalade otter lantern"
@@ -110,9 +111,10 @@ def request_first_phone(
     desk: Page, phone: Page, officer: Page, inspect: Callable[[Page], None]
 ) -> str:
     """Registers a patient, whose phone then waits for approval. Returns the compared characters."""
+    family = f"Okonkwo-{new_family()}"
     go(desk, "Front desk")
     desk.get_by_label("Given names").fill("Mira")
-    desk.get_by_label("Family name").fill("Okonkwo")
+    desk.get_by_label("Family name").fill(family)
     desk.get_by_label("Born on").fill("1984-03-09")
     inspect(desk)
     press(desk, "Register")

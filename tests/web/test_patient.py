@@ -11,7 +11,7 @@ from ledger.ids import emergency_summary, organization_owner
 from tests.support.waiting import until
 from tests.web.checks import check, loaded
 from tests.web.harness import SAMPLES, Consortium, Devices
-from tests.web.patients import REQUEST, Patient, go, press, shows
+from tests.web.patients import REQUEST, Patient, go, open_choices, press, shows
 
 
 @pytest.fixture
@@ -84,12 +84,14 @@ def test_patient_sees_stops_and_disputes_a_reader(
     shows(page, "for your treatment", "Blood clotting test", "because you said yes on")
     expect(page.get_by_role("main")).not_to_contain_text("times")
     check(page)
+    open_choices(page)
     press(page, "Stop their access")
     shows(page, "cannot be taken back")
     assert patient.do("consent", "list")["consents"] == []
 
     note_text = "I have never met this doctor."
     devices.secrets.append(note_text.encode())
+    open_choices(page)
     page.get_by_role("button", name="This looks wrong").first.click()
     page.get_by_label("What looks wrong?").fill(note_text)
     press(page, "Send to a privacy officer")

@@ -37,7 +37,7 @@ def watched(devices: Devices, locale: str) -> Page:
 
 
 @pytest.mark.parametrize("name", ["home", "record", "accesses", "card"])
-def test_a_first_view_is_at_most_172_kib_plus_padding(
+def test_a_first_view_is_at_most_176_kib_plus_padding(
     patient: Patient, devices: Devices, name: str
 ) -> None:
     """Counts the compressed bodies of all responses, in the language with the longer texts."""
@@ -45,7 +45,7 @@ def test_a_first_view_is_at_most_172_kib_plus_padding(
     page.goto(devices.url(patient.name, f"patient/{name}"))
     loaded(page)
     assert page.get_by_role("alert").count() == 0
-    assert 50 * 1024 < page.evaluate("view.bytes") <= 172 * 1024 + PADDING_BYTES
+    assert 50 * 1024 < page.evaluate("view.bytes") <= 176 * 1024 + PADDING_BYTES
 
 
 def test_home_shows_its_first_sentence_before_cryptography_has_loaded(

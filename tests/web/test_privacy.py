@@ -158,7 +158,7 @@ def test_night_and_burst_accesses_are_listed_first(devices: Devices) -> None:
     def access(reader: str, minute: float, patient: int = 0, kind: str = "clinician") -> Any:
         at = datetime(2026, 1, 5, tzinfo=UTC) + timedelta(minutes=minute)
         logged = {"id": f"{patient:032}{next(serials)}", "logged_ms": at.timestamp() * 1_000}
-        more = {"reader": {"kind": kind}, "access": {"actor": reader}}
+        more = {"reader": {"kind": kind}, "access": {"actor": reader}, "person": f"{patient:032}"}
         return {"name": reader, "flags": [], "logged": logged | more}
 
     listed = [

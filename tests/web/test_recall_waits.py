@@ -46,6 +46,7 @@ def vaccinate(consortium: Consortium, family: str) -> None:
 def answer(page: Page, patients: int) -> None:
     page.get_by_label("Patients found").fill(str(patients))
     page.get_by_label("Patients notified").fill(str(patients))
+    page.get_by_label("Some patients may still be unknown").uncheck()
     click(page, "Send our answer")
     expect(page.locator(".answer")).to_have_text(ANSWERED)
 
@@ -82,6 +83,18 @@ def test_a_recall_waits_whenever_a_hospitals_list_grows(
     until(lambda: awaited_elsewhere() == [HOSPITAL], "the hospital's match")
     maker = devices.open(MANUFACTURER, f"goods/recalls?id={recall}")
     expect(maker.locator(".answer")).to_have_text(WAITING)
+    page.get_by_label("Patients found").fill("0")
+    page.get_by_label("Patients notified").fill("0")
+    page.get_by_label("Some patients may still be unknown").check()
+    click(page, "Send our answer")
+    expect(page.get_by_text("Your answer is recorded")).to_be_visible()
+    wait(consortium.wait_for_agreement())
+    maker.reload()
+    expect(maker.locator(".answer")).to_have_text("Hospital B may not have found all patients yet.")
+    badge = maker.get_by_role("row", name="Hospital B").locator(".badge")
+    expect(badge).to_have_text("Incomplete: patients may be unknown")
+    expect(badge).not_to_contain_class("good")
+    assert awaited_elsewhere() == [HOSPITAL]
     answer(page, 1)
     until(lambda: not awaited_elsewhere(), "the hospital's answer")
 

@@ -300,7 +300,7 @@ def test_never_shows_a_wrong_medicine_or_dose(page: Page) -> None:
     )
     medicines = section(page, "Medicines")
     expect(medicines.locator("h3")).to_have_text(
-        ["Morphine", "Heparin", "A medicine whose name is not available"]
+        ["Morphine", "Heparin", "A medicine whose name was erased or is not available"]
     )
     expect(medicines.locator("dd")).to_have_text([text for _, text in dosages])
 
@@ -400,8 +400,8 @@ def test_chart_follows_a_correction_an_erasure_and_a_merge(
     subject = {"reference": f"Patient/{other.id}"}
     earlier = result("2019-01-01", measured(199, limits(0, 9)), status="final", subject=subject)
     wait(Gateways(consortium).create(A, earlier))
-    page = patient.open("home")
-    shows(page, "Record of Odalys", "amoxicillin", "warfarin", "Total cholesterol: 203 mg")
+    page = patient.open("record")
+    shows(page, "Record of Odalys", "amoxicillin", "warfarin", "203 mg")
     assert chart_lines(page) == [[200, 201, 202, 203]]
     assert log()[0] == []
 

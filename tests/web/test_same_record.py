@@ -22,9 +22,15 @@ from tests.web.harness import wait
 from tests.web.patients import Patient, go, own_device, press, shows
 from tests.web.record_view import coded, quantity, result, section, show
 
-ENTRIES = """(root) => [...root.querySelectorAll(".resource")].map((entry) =>
-    [...entry.querySelectorAll(":scope > :is(h3, .badge), :scope > dl > *")]
-        .map((part) => part.textContent.trim()).join(" | "))"""
+ENTRIES = """(root) => [...root.querySelectorAll(".resource")].map((entry) => {
+    const texts = (selector) =>
+        [...entry.querySelectorAll(selector)].map((it) => it.textContent.trim());
+    const head = texts(":scope > :is(h3, .badge), :scope > summary > :is(h3, .badge)");
+    // An entry of two lines has the labels and values of a longer one, but no label for its dose.
+    const line = texts(":scope > summary > span:not(.badge)").flatMap((it) => it.split(/ · |: /));
+    const facts = [...line, ...texts(":scope:not(.brief) > dl > *")];
+    return [...head, ...facts.filter((it) => it && it !== "Dose")].join(" | ");
+})"""
 """What each entry states, without the line about its author, which depends on the reader."""
 LETTERS = {
     "Discharge letter": "The Müller stent stays for six weeks.",
@@ -168,7 +174,11 @@ def test_every_place_says_the_same(patient, devices, consortium, page):
 
     go(phone, "Home")
     for heading in (ALLERGIES, MEDICINES):
-        assert stated(phone, heading) == record[heading]
+        tile = phone.locator(".tile", has_text=heading)
+        for line in current if heading == MEDICINES else record[heading]:
+            expect(tile).to_contain_text(
+                re.compile(rf"{re.escape(line.split(' | ')[0])}|and \d more")
+            )
 
     desk = devices.open(doctor, f"clinician/read?patient={patient.id}")
     assert {heading: stated(desk, heading) for heading in headings} == record

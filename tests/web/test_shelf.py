@@ -2,27 +2,34 @@
 
 import json
 import re
-import time
 from collections.abc import Iterator
-from itertools import count
 from typing import Any
 
 import pytest
 from playwright.sync_api import Page, Route, expect
 
-from chain.types import HOUR_MS
 from cli.dev.sample_stock import SCARCE
 from cli.dev.samples import PACKS
 from testnet.goods import events, names
 from tests.web.checks import check, loaded
-from tests.web.goods import MANUFACTURER, NO, YES, capture, click, enter, figure
+from tests.web.goods import (
+    EXPIRY,
+    HOSPITAL,
+    MAKER,
+    MANUFACTURER,
+    NO,
+    YES,
+    Medicine,
+    capture,
+    click,
+    enter,
+    figure,
+    scan_in,
+)
 from tests.web.harness import ROOT, Consortium, Devices, wait
 from tests.web.patients import go, shows
 
 PHARMACIST, ADMINISTRATOR = "demo-pharmacist", "hospital-a-administrator"
-MAKER, HOSPITAL = "manufacturer", "hospital-a"
-EXPIRY = "2039-12-31"
-NUMBERS = count(11_000)
 
 
 @pytest.fixture(scope="module")
@@ -32,64 +39,6 @@ def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]
     network.testnet("up", "--detach")
     yield network
     network.down()
-
-
-class Medicine:
-    """A new product with one lot, whose events are an hour apart and start two days ago."""
-
-    def __init__(self, consortium: Consortium) -> None:
-        number = next(NUMBERS)
-        self.consortium = consortium
-        self.gtin = names.gtin(number)
-        self.name = f"<i>Drug</i> {number}"
-        self.lot_number = f"Q{number}X"
-        self.lot = names.lot(self.gtin, self.lot_number)
-        self.lot_code = f"(01){self.gtin}(10){self.lot_number}"
-        self.stock_page = f"goods/stock?id=01/{self.gtin}"
-        self.times = count(time.time_ns() // 1_000_000 - 48 * HOUR_MS, HOUR_MS)
-        consortium.do(MANUFACTURER, "supply", "product", "register", self.gtin, "--name", self.name)
-
-    def quantity(self, pieces: int) -> list[dict[str, Any]]:
-        return [{"epcClass": names.link(self.lot), "quantity": pieces}]
-
-    def pack_code(self, serial: int) -> str:
-        return f"(01){self.gtin}(17)391231(10){self.lot_number}(21){serial}"
-
-    def making(self, pieces: int) -> events.Event:
-        return events.making(MAKER, self.lot, str(pieces), "", EXPIRY, next(self.times))
-
-    def shipping(self, pieces: int) -> events.Event:
-        at_ms = next(self.times)
-        return events.shipping_of_amount(MAKER, self.lot, str(pieces), "", HOSPITAL, at_ms)
-
-    def receiving(self, pieces: int) -> events.Event:
-        receipt = events.receiving(HOSPITAL, [], next(self.times))
-        return receipt | {"quantityList": self.quantity(pieces)}
-
-    def deliver(self, pieces: int) -> None:
-        capture(self.consortium, MAKER, self.making(pieces), self.shipping(pieces))
-        capture(self.consortium, HOSPITAL, self.receiving(pieces))
-
-    def ship_cases(self, cases: int, size: int, *, has_serials: bool) -> list[str]:
-        """Returns the names of the cases. The serial numbers of the packs start at 0."""
-        packs = [names.pack(self.gtin, str(serial)) for serial in range(cases * size)]
-        made = self.making(len(packs))
-        if has_serials:
-            made = events.commissioning(MAKER, packs, self.lot_number, EXPIRY, next(self.times))
-        shipped, packings = [], []
-        for start in range(0, len(packs), size):
-            case = names.sscc(next(NUMBERS))
-            packing = events.packing(MAKER, case, packs[start : start + size], next(self.times))
-            if not has_serials:
-                packing |= {"childEPCs": [], "childQuantityList": self.quantity(size)}
-            shipped.append(case)
-            packings.append(packing)
-        shipping = events.shipping(MAKER, shipped, HOSPITAL, next(self.times))
-        capture(self.consortium, MAKER, made, *packings, shipping)
-        return shipped
-
-    def receive(self, cases: list[str]) -> None:
-        capture(self.consortium, HOSPITAL, events.receiving(HOSPITAL, cases, next(self.times)))
 
 
 @pytest.fixture
@@ -104,13 +53,6 @@ def check_in_both_languages(page: Page, german: str) -> None:
     check(page)
     click(page, "English")
     loaded(page)
-
-
-def scan_in(page: Page, *codes: str) -> None:
-    for code in codes:
-        enter(page, code)
-        expect(page.locator("[name=code]")).to_be_empty()
-        loaded(page)
 
 
 def submit_count(page: Page, pieces: int) -> None:
@@ -236,7 +178,7 @@ def test_damaged_goods_without_serial_numbers_are_held_and_not_received_again(
     shows(page, "These goods are damaged, and are on hold")
     page.goto(devices.url(None, medicine.stock_page))
     expect(figure(page, "Usable")).to_have_text("8 pieces")
-    expect(figure(page, "On hold")).to_have_text("2 pieces")
+    expect(figure(page, "On hold")).to_have_text("2 pieces Problem reported")
     click(page, "Lift the hold")
     click(page, "Yes, lift the hold")
     expect(figure(page, "Usable")).to_have_text("10 pieces")
@@ -281,7 +223,7 @@ def test_damage_that_is_found_later_receives_nothing_of_a_short_delivery(
     click(page, "Record the receipt")
     shows(page, "These goods are damaged, and are on hold")
     page.goto(devices.url(None, medicine.stock_page))
-    expect_stock(page, "95 pieces", "5 pieces", "50 pieces")
+    expect_stock(page, "95 pieces", "5 pieces Problem reported", "50 pieces")
     click(page, "Count")
     shows(page, "On the way to you: 50 pieces. If you have counted these, record their receipt")
     check(page)
@@ -300,7 +242,7 @@ def test_damaged_goods_are_among_those_checked_off_and_outlast_a_quarantine(
     click(page, "Record the receipt")
     shows(page, "The receipt is recorded.")
     page.goto(devices.url(None, medicine.stock_page))
-    expect_stock(page, "90 pieces", "10 pieces", "–")
+    expect_stock(page, "90 pieces", "10 pieces Problem reported", "–")
 
     click(page, "Put on hold")
     page.get_by_label("quality concerns").check()
@@ -310,7 +252,7 @@ def test_damaged_goods_are_among_those_checked_off_and_outlast_a_quarantine(
     shows(page, "This ends one hold: a quarantine.", "These holds stay: a reported problem")
     click(page, "Yes, lift the hold")
     shows(page, "One hold is lifted, but these remain: a reported problem")
-    expect_stock(page, "90 pieces", "10 pieces", "–")
+    expect_stock(page, "90 pieces", "10 pieces Problem reported", "–")
 
 
 def test_a_lift_that_a_colleague_has_made_does_not_end_the_next_hold(
@@ -350,7 +292,7 @@ def test_a_pharmacist_places_and_lifts_holds_on_a_pack_and_a_lot(
     click(page, "Put on hold")
     page.get_by_label("wrong temperature").check()
     click(page, "Place the hold")
-    expect(figure(page, "On hold")).to_have_text("2 pieces")
+    expect(figure(page, "On hold")).to_have_text("2 pieces In quarantine")
     click(page, "Lift the hold")
     check(page)
     click(page, "Yes, lift the hold")
@@ -369,7 +311,7 @@ def test_a_pharmacist_cannot_lift_the_manufacturers_hold(
     expect(page.locator(".answer")).to_have_text(NO)
     expect(page.get_by_role("button", name="Lift the hold")).to_have_count(0)
     page.goto(devices.url(None, medicine.stock_page))
-    expect(figure(page, "On hold")).to_have_text("5 pieces")
+    expect(figure(page, "On hold")).to_have_text("5 pieces In quarantine")
     expect(page.get_by_role("button", name="Lift the hold")).to_have_count(0)
 
 
@@ -490,6 +432,73 @@ def test_nobody_sees_an_offer_of_recalled_goods(
         other.goto(devices.url(None, address, "hospital-b"))
         shows(other, "Ceftriaxone" if address == "goods/stock" else "Who else has it")
         expect(other.get_by_text(re.compile("Hospital A offers"))).to_have_count(0)
+
+
+def test_scans_outlast_another_page_and_a_reload(devices: Devices, medicine: Medicine) -> None:
+    cases = medicine.ship_cases(3, 50, has_serials=False)
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    scan_in(page, *cases[:2])
+    go(page, "Stock")
+    go(page, "Goods in")
+    expect(page.locator(".ticks > li")).to_have_count(2)
+    page.reload()
+    shows(page, "2 lines: 100 pieces")
+    page.get_by_role("button", name="Record the receipt").dblclick()
+    shows(page, "The receipt is recorded.")
+    page.reload()
+    loaded(page)
+    expect(page.locator(".ticks > li")).to_have_count(0)
+
+    scan_in(page, cases[2])
+    click(page, "Discard the list")
+    click(page, "Yes, discard all scans")
+    page.reload()
+    loaded(page)
+    expect(page.locator(".ticks > li")).to_have_count(0)
+    page.goto(devices.url(None, medicine.stock_page))
+    expect(figure(page, "Usable")).to_have_text("100 pieces")
+
+
+@pytest.mark.parametrize("start", ["(00)", "]C100", "00", "00/"])
+def test_a_scan_into_a_quantity_is_a_scan(devices: Devices, medicine: Medicine, start: str) -> None:
+    (case,) = medicine.ship_cases(1, 50, has_serials=False)
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    scan_in(page, medicine.lot_code)
+    quantity = page.get_by_label("Quantity")
+    quantity.fill("")
+    page.keyboard.type("12", delay=300)
+    page.wait_for_timeout(300)  # A person picks up the scanner.
+    page.keyboard.type(start + case.removeprefix("00/") + "\n")
+    expect(page.locator(".ticks > li")).to_have_count(2)
+    expect(quantity).to_have_value("12")
+
+
+def test_a_surplus_is_named_by_its_amount(
+    devices: Devices, consortium: Consortium, medicine: Medicine
+) -> None:
+    capture(consortium, MAKER, medicine.making(200), medicine.shipping(100))
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    scan_in(page, medicine.lot_code)
+    page.get_by_label("Quantity").fill("110")
+    click(page, "Record the receipt")
+    waiting = page.locator(".waiting").get_by_role("listitem").filter(has_text=medicine.lot_number)
+    for place in (page.get_by_role("status").first, waiting):
+        expect(place).to_contain_text(re.compile(r"\b10 pieces"))
+    page.goto(devices.url(None, medicine.stock_page))
+    expect(figure(page, "On hold")).to_have_text("10 pieces More than was shipped")
+
+
+def test_each_step_of_a_lot_has_its_amount_and_the_stock(
+    devices: Devices, medicine: Medicine
+) -> None:
+    medicine.deliver(151)
+    page = devices.open(PHARMACIST, medicine.stock_page)
+    count_lot(page, 140)
+    page.goto(devices.url(None, f"goods/trace?code={medicine.lot_code}"))
+    stocks = ["151 pieces", "none", "151 pieces", "140 pieces"]
+    expect(page.locator(".stock-after")).to_contain_text(stocks)
+    shows(page, "Received · 151 pieces")
+    check(page)
 
 
 def test_an_unannounced_receipt_waits_until_the_sender_reports_the_shipping(

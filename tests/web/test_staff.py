@@ -234,10 +234,13 @@ def test_an_administrator_blocks_a_lost_key_and_activates_a_new_one(
         click(theirs, "Save the card file")
     another = tmp_path / "another.json"
     another.write_text(json.dumps(consortium.do(ADMINISTRATOR, "wallet", "show")), "utf-8")
+    earlier = tmp_path / "earlier.json"
+    earlier.write_text(json.dumps(consortium.do(lost, "wallet", "show")), "utf-8")
     page.get_by_label("I have confirmed").check()
     for file, message in (
         (new, "This is not a card file"),
         (another, "belongs to someone else"),
+        (earlier, "so they are still blocked. To end the block, have them create a new key"),
         (card.value.path(), "The new key works"),
     ):
         page.get_by_label("Card file").set_input_files(file)

@@ -105,7 +105,7 @@ def test_start_page_leads_through_a_transfer_that_both_officers_see(
     assert reads_at_b() == 1
     check(page)
     go(page, "Open the record")
-    shows(page, f"{name} (born", "Blood pressure")
+    shows(page, name, "Access: transfer", "Blood pressure")
     check(page)
     go(page, "Transfer")
     shows(page, "Only Hospital A can transfer")
@@ -194,7 +194,7 @@ def test_signed_request_from_the_form_to_its_withdrawal(
         expect(card).to_have_count(0)
         wait(consortium.wait_for_agreement())
     press(doctor, "Check again")
-    shows(doctor, "Mei Tanaka (born")
+    shows(doctor, "Mei Tanaka", "Access: signed form")
 
     desk.reload()
     phone = connect_first_phone(devices, desk, officer, patient)
@@ -205,11 +205,11 @@ def test_signed_request_from_the_form_to_its_withdrawal(
     shows(doctor, "Signed form: Hospital B may read")
     check(doctor)
     press(doctor, "Withdraw")
-    shows(doctor, "The access has ended")
+    shows(doctor, "The access that it gave has ended")
     doctor.goto(devices.url("demo-cardiologist", f"clinician/read?patient={patient}"))
     shows(doctor, CLOSED)
-    send_signed_request(doctor)
-    expect(doctor.get_by_role("alert")).to_contain_text("has a phone")
+    expect(doctor.get_by_label("Why do you need the record?")).to_be_visible()
+    expect(doctor.get_by_label("has signed our consent form")).to_have_count(0)
     check(doctor)
 
 

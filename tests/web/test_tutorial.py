@@ -8,7 +8,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.web.checks import PHONE
 from tests.web.harness import Consortium, Devices
-from tests.web.patients import PLAINTEXTS, REQUEST, Patient, go, press, shows
+from tests.web.patients import PLAINTEXTS, REQUEST, Patient, go, open_choices, press, shows
 from tests.web.staff import (
     approve_erasure,
     case,
@@ -99,9 +99,10 @@ def denied_asked_and_permitted(people: People) -> None:
 def read_seen_and_revoked(people: People) -> None:
     patient, doctor = people.patient, people.doctor_b
     press(doctor, "Check again")
-    shows(doctor, "Vantongeren", "Blood clotting test (INR): 2.4", "no current entry on allergies")
+    shows(doctor, "Vantongeren", "Blood clotting test (INR): 2.4", "no entry that you can see")
     go(patient, "Who looked")
     shows(patient, "at Hospital B", "for your treatment", "because you said yes")
+    open_choices(patient)
     press(patient, "Stop their access")
     shows(patient, "cannot be taken back", "Dr Bo Lind at Hospital B")
     people.show_card(doctor)
@@ -110,6 +111,7 @@ def read_seen_and_revoked(people: People) -> None:
 
 def disputed_and_answered(people: People) -> None:
     patient = people.patient
+    open_choices(patient)
     press(patient, "This looks wrong")
     patient.get_by_label("What looks wrong?").fill(COMPLAINT)
     press(patient, "Send to a privacy officer")

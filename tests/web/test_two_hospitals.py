@@ -19,7 +19,7 @@ from tests.support.randomness import random_bytes
 from tests.support.waiting import until
 from tests.web.checks import check
 from tests.web.harness import Consortium, Devices, wait
-from tests.web.patients import Patient, enroll_app, go, open_file, press, shows
+from tests.web.patients import Patient, enroll_app, go, open_choices, open_file, press, shows
 from tests.web.staff import approve_change, case, scan
 
 FHIRCLIENT = (
@@ -222,6 +222,7 @@ def test_fhirclient_reads_both_hospitals_until_the_patient_disconnects_it(
     line = phone.locator(".access", has_text="Heart Diary (app)")
     expect(line).to_contain_text("Allowed because you said yes")
     check(phone)
+    open_choices(line)
     press(line, "Disconnect this app")
     shows(phone, "The app is disconnected")
     assert app.evaluate(READ, "Observation") == 401

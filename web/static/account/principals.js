@@ -117,7 +117,13 @@ function NewCard({ session, principal: { id, kind } }) {
   async function accept({ file }) {
     const card = await readCard(file);
     if (card.id !== id || card.kind !== kind) throw new Problem("key_card.another");
-    await session.submit([rotation(card)]);
+    await session.submit([rotation(card)]).catch(async (error) => {
+      if (error.code !== "key.in_use") throw error;
+      // The list may be older than the block.
+      const staff = await session.list(`/v1/organizations/${organization}/staff`);
+      const isBlocked = staff.some((member) => member.id === id && member.blocked);
+      throw isBlocked ? new Problem("key_card.blocked", error) : error;
+    });
   }
 
   const organization = String(session.wallet.organization);

@@ -4,17 +4,17 @@ import { birthDates, useSuccess } from "../lib/cases.js";
 import { Field, Form, Page, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { text, texts } from "../record/values.js";
-import { BackToRecord, aboutPatient, lookUp } from "./patients.js";
+import { BackToRecord, inChart, lookUpInChart } from "./patients.js";
 import { SEXES, inWords } from "./person.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
 /** @import {Person} from "./person.js" */
 
-export default aboutPatient(Correct);
+export default inChart(Correct);
 
 /** @param {PatientProps} props */
 function Correct({ session, patient }) {
-  const load = useLoad(() => lookUp(session, patient));
+  const load = useLoad(() => lookUpInChart(session, patient));
   const { notice, succeed } = useSuccess(load.reload);
   /** @param {Person} person */
   const isOurs = ({ resource }) =>

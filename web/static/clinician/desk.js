@@ -5,6 +5,7 @@ import { birthDates, patientOf } from "../lib/cases.js";
 import { Fingerprint } from "../lib/cosigning.js";
 import { HideSwitch } from "../lib/findable.js";
 import { Invitation } from "../lib/invitation.js";
+import { Problem } from "../lib/problems.js";
 import {
   Button,
   Choice,
@@ -18,23 +19,67 @@ import {
   useLoad,
 } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
-import { CorrectLink, PatientSearch, aboutPatient, identify } from "./patients.js";
+import {
+  CorrectLink,
+  Matches,
+  PatientSearch,
+  aboutPatient,
+  escaped,
+  findPatients,
+  identify,
+} from "./patients.js";
 import { SEXES } from "./person.js";
 import { SharedByStaff } from "./shared.js";
 /** @import {Card} from "../lib/cosigning.js" */
+/** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {PatientProps} from "./patients.js" */
 
 const POLL_MS = 1500;
 const OnePatient = aboutPatient(Connect);
 
+/** @param {string} patient @param {string} person */
+const deskLink = (patient, person) =>
+  html`<a href=${href("clinician/desk", { patient })}>${person}</a>`;
+
 /** @param {PageProps} props */
 export default function Desk(props) {
   const { session, query } = props;
+  if (query.patient) return html`<${OnePatient} ...${props} />`;
+  return html`<${Page} title=${t("clinician.desk.title")} answer=${t("clinician.desk.answer")}>
+    <section class="card">
+      <h2>${t("clinician.desk.known")}</h2>
+      <${PatientSearch} session=${session}>${deskLink}<//>
+    </section>
+    <section class="card">
+      <h2>${t("clinician.desk.new")}</h2>
+      <p class="muted">${t("clinician.desk.search_first")}</p>
+      <${Registration} session=${session} />
+    </section>
+  <//>`;
+}
+
+/** Offers the patients with the same family name and birth date first. @param {{session: Session}} props */
+function Registration({ session }) {
+  const [alike, setAlike] = useState(
+    /** @type {Awaited<ReturnType<typeof findPatients>> | null} */ (null),
+  );
+
+  /** @param {string} family @param {string} birthDate */
+  async function checkIsNew(family, birthDate) {
+    const criteria = Object.entries({ family: escaped(family), birthdate: birthDate });
+    const found = await findPatients(session, criteria);
+    // The patients whom only other hospitals know are no duplicates here.
+    const causes = found.causes.filter((cause) => cause !== "other-authors");
+    if (!found.total && !causes.length) return;
+    setAlike({ ...found, causes });
+    throw new Problem("patient.may_exist");
+  }
 
   /** @param {Record<string, string>} values */
   async function register({ given, family, birthDate, gender }) {
     const goOn = fromThisPage();
+    if (!alike) await checkIsNew(family.trim(), birthDate);
     const name = [{ family: family.trim(), given: given.match(/\S+/g) ?? undefined }];
     const { id } = await session.write(
       "/fhir/R4/Patient",
@@ -44,35 +89,26 @@ export default function Desk(props) {
     goOn(href("clinician/desk", { patient: patientOf(id) }));
   }
 
-  if (query.patient) return html`<${OnePatient} ...${props} />`;
-  return html`<${Page} title=${t("clinician.desk.title")} answer=${t("clinician.desk.answer")}>
-    <section class="card">
-      <h2>${t("clinician.desk.known")}</h2>
-      <${PatientSearch} session=${session}>
-        ${(/** @type {string} */ patient, /** @type {string} */ person) => html`<a href=${href("clinician/desk", { patient })}>${person}</a>`}
-      <//>
-    </section>
-    <section class="card">
-      <h2>${t("clinician.desk.new")}</h2>
-      <p class="muted">${t("clinician.desk.search_first")}</p>
-      <${Form} submit=${t("clinician.desk.register")} action=${register}>
-        <${Field} label=${t("clinician.desk.given")} name="given" autocomplete="off" />
-        <${Field} label=${t("clinician.desk.family")} name="family" autocomplete="off" required />
-        <${Field}
-          label=${t("clinician.desk.born")}
-          name="birthDate"
-          type="date"
-          required
-          ...${birthDates(session)}
-        />
-        <${Field}
-          label=${t("clinician.desk.sex")}
-          name="gender"
-          options=${SEXES.map((each) => [each, t(`clinician.desk.sexes.${each}`)])}
-        />
-      <//>
-    </section>
-  <//>`;
+  const submit = t(alike ? "clinician.desk.register_anyway" : "clinician.desk.register");
+  return html`<div onInput=${() => setAlike(null)}>
+    <${Form} submit=${submit} kind=${alike && "secondary"} action=${register}>
+      ${alike && html`<${Matches} found=${alike}>${deskLink}<//>`}
+      <${Field} label=${t("clinician.desk.given")} name="given" autocomplete="off" />
+      <${Field} label=${t("clinician.desk.family")} name="family" autocomplete="off" required />
+      <${Field}
+        label=${t("clinician.desk.born")}
+        name="birthDate"
+        type="date"
+        required
+        ...${birthDates(session)}
+      />
+      <${Field}
+        label=${t("clinician.desk.sex")}
+        name="gender"
+        options=${SEXES.map((each) => [each, t(`clinician.desk.sexes.${each}`)])}
+      />
+    <//>
+  </div>`;
 }
 
 /** @param {PatientProps} props */

@@ -10,13 +10,14 @@ import {
 } from "../lib/cases.js";
 import { Button, Form, Page, fromThisPage, href, html, useLoad } from "../lib/ui.js";
 import { date, relative, t, time } from "../lib/i18n.js";
-import { BackToRecord, aboutPatient } from "./patients.js";
+import { forget } from "./banner.js";
+import { BackToRecord, inChart } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
 
 /** @typedef {Awaited<ReturnType<typeof loadEmergency>>} State */
 
-export default aboutPatient(Emergency);
+export default inChart(Emergency);
 
 /** @param {PatientProps} props */
 function Emergency({ session, patient }) {
@@ -34,6 +35,7 @@ function Emergency({ session, patient }) {
   /** @param {string} emergency */
   async function end(emergency) {
     await session.submit([{ type: "emergency.close", emergency }]);
+    forget();
     await succeed(t("clinician.emergency.ended"));
   }
 

@@ -2,12 +2,12 @@
 
 import { useId, useState } from "preact/hooks";
 import { shortId } from "../lib/cases.js";
-import { Failure, Loaded, Page, href, html, useLoad } from "../lib/ui.js";
+import { Failure, Page, href, html, useLoad } from "../lib/ui.js";
 import { listed, t } from "../lib/i18n.js";
 import { EmergencyForm, loadEmergency, openEmergency, reviewInWords } from "./emergency.js";
 import { Read } from "./read.js";
 /** @import {Session} from "../lib/session.js" */
-/** @import {Load, PageProps} from "../lib/ui.js" */
+/** @import {PageProps} from "../lib/ui.js" */
 
 /** @typedef {Awaited<ReturnType<typeof loadPeople>>[number]} Person */
 
@@ -34,7 +34,7 @@ export default function Found({ session, query }) {
   /** @param {Person} person */
   function content(person) {
     if (!isClosed(person))
-      return html`<${Read} ...${{ session, query }} patient=${person.card} Frame=${Opened} />`;
+      return html`<${Read} ...${{ session, query }} patient=${person.card} isEmbedded />`;
     if (failures.has(person.card)) return html`<${Failure} error=${failures.get(person.card)} />`;
     return html`<p>${reviewInWords(session, person.home)}</p>`;
   }
@@ -75,11 +75,3 @@ function Section({ session, person, children }) {
     ${children}
   </section>`;
 }
-
-/** Takes the place of a record's `Page`. @param {{answer: () => string, load: Load<any>, children: any}} props */
-const Opened = ({ answer, load, children }) =>
-  html`<${Loaded} load=${load}
-    >${() =>
-      html`<p class="answer">${answer()}</p>
-        ${children}`}<//
-  >`;

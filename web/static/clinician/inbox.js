@@ -1,10 +1,10 @@
 /** Lists the writes that were not stored or need a check, and lets a clinician settle them. */
 
 import { useState } from "preact/hooks";
-import { useSuccess } from "../lib/cases.js";
+import { shortId, useSuccess } from "../lib/cases.js";
 import { Problem, explain } from "../lib/problems.js";
 import { Button, Choice, Details, Form, Page, Table, href, html, useLoad } from "../lib/ui.js";
-import { dateTime, hasText, t } from "../lib/i18n.js";
+import { date, dateTime, duration, hasText, t } from "../lib/i18n.js";
 import { dayOf, inOrder } from "../record/values.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -13,6 +13,9 @@ import { dayOf, inOrder } from "../record/values.js";
 
 const PATH = "/v1/rejected-messages";
 const PAGE_SIZE = 100;
+const DAY_MS = 86_400_000;
+/** @type {Record<string, string>} */
+const FORMATS = { hl7v2: "HL7 v2", fhir: "FHIR", epcis: "EPCIS" };
 const DETAILS = ["family", "given", "birth_date", "sex", "numbers"];
 
 /** @param {PageProps} props */
@@ -36,9 +39,16 @@ function reasonFor(code) {
   return code ? t("clinician.inbox.rejected", { code }) : t("clinician.inbox.no_reason");
 }
 
+/** The sender of a write over HTTP is an account's ID. @param {string} sender */
+const senderInWords = (sender) =>
+  /^[0-9a-f]{32}$/.test(sender)
+    ? t("clinician.inbox.account", { id: shortId(sender) })
+    : sender || "–";
+
 /** @param {{session: Session, after?: string}} props */
 function Entries({ session, after }) {
-  const query = new URLSearchParams({ limit: String(PAGE_SIZE), ...(after && { after }) });
+  const query = new URLSearchParams({ order: "oldest", limit: String(PAGE_SIZE) });
+  if (after) query.set("after", after);
   const load = useLoad(() => session.get(`${PATH}?${query}`));
   /** @param {any} page */
   function answer({ items, next }) {
@@ -47,12 +57,19 @@ function Entries({ session, after }) {
     return t(isWhole ? "clinician.inbox.answer" : "clinician.inbox.answer_part", { count });
   }
   /** @param {any} entry */
-  const row = ({ id, time_ms, sender, code }) => [
-    html`<a href=${href("clinician/inbox", { entry: id })}>${dateTime(time_ms)}</a>`,
-    sender || "–",
-    reasonFor(code),
-  ];
-  const titles = ["received", "sender", "reason"].map((name) => t(`clinician.inbox.${name}`));
+  function row({ id, time_ms, sender, code, format }) {
+    const waitedMs = session.nowMs() - time_ms;
+    const [state, tone] = isStored(code) ? ["to_check", "warning"] : ["not_stored", "bad"];
+    return [
+      html`<strong class=${waitedMs > DAY_MS && "overdue"}>${duration(waitedMs)}</strong>
+        <div class="muted">${date(time_ms, { dateStyle: "medium", timeStyle: "short" })}</div>`,
+      html`<strong><bdi>${senderInWords(sender)}</bdi></strong>
+        <div class="muted">${FORMATS[format]}</div>`,
+      html`<span class="badge ${tone}">${t(`clinician.inbox.states.${state}`)}</span>
+        <div><a href=${href("clinician/inbox", { entry: id })}>${reasonFor(code)}</a></div>`,
+    ];
+  }
+  const titles = ["waiting", "sender", "reason"].map((name) => t(`clinician.inbox.${name}`));
   return html`<${Page} title=${t("clinician.inbox.title")} answer=${answer} load=${load}>
     ${(/** @type {any} */ { items, next }) => html`
       ${
@@ -60,7 +77,7 @@ function Entries({ session, after }) {
         html`<p class="muted">${t("clinician.inbox.will_be_logged")}</p>
           <${Table} titles=${titles} rows=${items.map(row)} />`
       }
-      ${next && html`<a class="button secondary" href=${href("clinician/inbox", { after: next })}>${t("clinician.inbox.older")}</a>`}
+      ${next && html`<a class="button secondary" href=${href("clinician/inbox", { after: next })}>${t("clinician.inbox.newer")}</a>`}
     `}
   <//>`;
 }
@@ -138,7 +155,11 @@ function Entry({ session, id }) {
 function Opened({ opened: { entry, label, error, text, patients, written, registered }, retry }) {
   const isHl7 = entry.format === "hl7v2";
   const mayConfirm = isHl7 && entry.code === "patient.another_person" && written.length === 1;
-  const facts = { sender: entry.sender, time: dateTime(entry.time_ms), label: inOrder(label) };
+  const facts = {
+    sender: senderInWords(entry.sender),
+    time: dateTime(entry.time_ms),
+    label: inOrder(label),
+  };
   /** @param {string} patient @param {number} index */
   const comparison = (patient, index) =>
     html`<${Comparison}

@@ -3,10 +3,10 @@
 import { useSuccess } from "../lib/cases.js";
 import { Button, Page, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
-import { BackToRecord, PatientSearch, aboutPatient } from "./patients.js";
+import { BackToRecord, PatientSearch, inChart } from "./patients.js";
 /** @import {PatientProps} from "./patients.js" */
 
-export default aboutPatient(Join);
+export default inChart(Join);
 
 /** @param {PatientProps} props */
 function Join({ session, patient: into }) {

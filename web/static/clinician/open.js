@@ -5,7 +5,7 @@
 
 import { Page, href, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
-import { search } from "./patients.js";
+import { escaped, search } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -39,7 +39,7 @@ export default function Open({ session, query: { number = "", system = "" } }) {
 async function holdersOf(session, system, number) {
   const parts = system ? [system, number] : [number];
   const { total, described } = await search(session, "Patient", [
-    ["identifier", parts.map((part) => part.replace(/[\\$|,]/g, "\\$&")).join("|")],
+    ["identifier", parts.map(escaped).join("|")],
     ["_count", String(MATCHES_MAX)],
   ]);
   const own = described.filter(({ resource }) =>

@@ -7,6 +7,7 @@ import { Samples } from "../lib/samples.js";
 import { Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { all } from "../record/values.js";
+import { RememberedBanner, remember } from "./banner.js";
 import { WITH_PERSON, describedIn, inWords, leading } from "./person.js";
 import { causesOf, issuesIn } from "./warnings.js";
 /** @import {Person} from "./person.js" */
@@ -15,14 +16,20 @@ import { causesOf, issuesIn } from "./warnings.js";
 
 /** @typedef {PageProps & {patient: string}} PatientProps */
 /**
- * @typedef {{resources: any[], described: Person[], total: number, causes: string[], isPartial: boolean, issues: any[]}} Found
- *   `causes` say why the record may be incomplete.
- *   `total` is the number of resources on all pages, or 0 after the last page.
+ * @typedef {object} Found
+ * @property {any[]} resources
+ * @property {Person[]} described
+ * @property {number} total The number of resources on all pages, or 0 after the last page.
+ * @property {string[]} causes Why the record may be incomplete.
+ * @property {any[]} issues
+ * @property {string[]} access The codes of the Bundle's tags, such as "partial".
+ * @property {Map<string, string>} denials The kind of allergy that an entry denies, by its ID.
  */
 
 /** The limit is low because every match appears in that patient's access log. */
 const FOUND_MAX = 10;
 const PAGE_SIZE = 1000;
+const NO_ALLERGY = "urn:medlock:extension:no-allergy";
 
 /**
  * Wraps a page that requires `patient` in its URL.
@@ -34,6 +41,14 @@ export const aboutPatient = (Content) => (/** @type {PageProps} */ props) =>
     : html`<${Page} title=${t("clinician.find.title")} answer=${t("clinician.nobody")}>
         <a class="button" href=${href("clinician/find")}>${t("clinician.find.nav")}</a>
       <//>`;
+
+/** Like `aboutPatient`, below the chart's banner. @param {(props: PatientProps) => unknown} Content */
+export const inChart = (Content) =>
+  aboutPatient(
+    (props) =>
+      html`<${RememberedBanner} patient=${props.patient} nowMs=${props.session.nowMs()} />
+        <${Content} ...${props} />`,
+  );
 
 /**
  * Shows `Content` for the ID in use. It starts with the one in the URL, so that allergies do not
@@ -82,7 +97,9 @@ export async function everything(session, patient, purpose = "TREAT", show = () 
   const byId = new Map();
   const issues = [];
   const described = [];
-  let [query, hasChanged, isPartial] = [`?_count=${PAGE_SIZE}`, false, false];
+  const access = new Set();
+  const denials = new Map();
+  let [query, hasChanged] = [`?_count=${PAGE_SIZE}`, false];
   for (let firstTotal; ;) {
     const bundle = await session.get(`/fhir/R4/Patient/${patient}/$everything${query}`, {
       headers,
@@ -96,14 +113,18 @@ export async function everything(session, patient, purpose = "TREAT", show = () 
     // An entry that is written between two pages may belong on a page that was already read.
     hasChanged ||= total !== firstTotal || (!next && byId.size !== total);
     const causes = [...new Set([...causesOf(issues), ...(hasChanged ? ["unavailable"] : [])])];
-    isPartial ||= all(bundle, "meta.tag.code").includes("partial");
+    for (const code of all(bundle, "meta.tag.code")) access.add(code);
+    for (const { search, resource } of all(bundle, "entry"))
+      if (search.extension?.[0].url === NO_ALLERGY)
+        denials.set(resource.id, search.extension[0].valueCode);
     const resources = [...byId.values()];
     const found = {
       resources,
       described: [...described],
       total: next ? Math.max(total, byId.size + 1) : 0,
       causes,
-      isPartial,
+      access: [...access],
+      denials,
       issues: [...issues],
     };
     if (!next || !show(found)) return found;
@@ -133,12 +154,19 @@ export async function lookUp(session, patient) {
   return leading(patient, described);
 }
 
+/** Like `lookUp`, and updates the chart's banner. @param {Session} session @param {string} patient */
+export async function lookUpInChart(session, patient) {
+  const person = await lookUp(session, patient);
+  if (person.resource) remember(patient, { person });
+  return person;
+}
+
 /**
  * Returns a patient's display details, or their card number if the details are unreadable.
  * @param {Session} session @param {string} patient
  */
-export const identify = async (session, patient) =>
-  inWords(await lookUp(session, patient).catch(() => ({ id: patient })));
+export const identify = async (session, patient, read = lookUp) =>
+  inWords(await read(session, patient).catch(() => ({ id: patient })));
 
 /**
  * Returns one match for each person, or with `byRecord`, for each of their IDs.
@@ -158,29 +186,56 @@ function matchesIn(session, described, byRecord) {
   return Promise.all(matches);
 }
 
+/** Escapes the characters that have a meaning in a FHIR search value. @param {string} value */
+export const escaped = (value) => value.replace(/[\\$|,]/g, "\\$&");
+
+/**
+ * Returns the patients who match all `criteria`, whose values must be `escaped`.
+ * @param {Session} session @param {string[][]} criteria @param {boolean} [byRecord]
+ */
+export async function findPatients(session, criteria, byRecord) {
+  const limited = [...criteria, ["_count", String(FOUND_MAX)]];
+  const { total, described, causes } = await search(session, "Patient", limited);
+  return { total, causes, matches: await matchesIn(session, described, byRecord) };
+}
+
+/**
+ * Lists what `findPatients` has found. The child is a function that renders one match.
+ * @param {{found: Awaited<ReturnType<typeof findPatients>> | null,
+ *   children: (patient: string, person: string) => unknown}} props
+ */
+export const Matches = ({ found, children }) => html`
+  <p aria-live="polite">
+    ${found && (found.total > FOUND_MAX ? t("clinician.search.too_many") : t("clinician.search.found", { count: found.matches.length }))}
+  </p>
+  ${found?.causes.map((cause) => html`<p class="muted">${t(cause === "other-authors" ? "clinician.search.other_authors" : "clinician.search.incomplete")}</p>`)}
+  <ul class="list">
+    ${found?.matches.map(({ id, person }) => html`<li key=${id}>${children(id, person)}</li>`)}
+  </ul>
+`;
+
 /**
  * A search by name or identifier. The child is a function that renders one match.
  * @param {{session: Session, byRecord?: boolean, children: (patient: string, person: string) => unknown}} props
  */
 export function PatientSearch({ session, byRecord, children }) {
   const [found, setFound] = useState(
-    /** @type {{total: number, matches: any[], causes: string[]} | null} */ (null),
+    /** @type {Awaited<ReturnType<typeof findPatients>> | null} */ (null),
   );
 
   /** @param {{name: string, birthdate: string, identifier: string}} values */
   async function find({ name, birthdate, identifier }) {
     setFound(null);
+    // FHIR compares numbers exactly, but people type their letters in either case.
+    const number = identifier.trim();
+    const numbers = new Set([number, number.toUpperCase(), number.toLowerCase()]);
     const criteria = [
-      ...name.split(/[\s,]+/).map((word) => ["name", word]),
+      ...name.split(/[\s,]+/).map((word) => ["name", escaped(word)]),
       ["birthdate", birthdate],
-      ["identifier", identifier.trim()],
-    ]
-      .filter(([, value]) => value)
-      .map(([key, value]) => [key, value.replace(/[\\$|,]/g, "\\$&")]);
+      ["identifier", [...numbers].map(escaped).join()],
+    ].filter(([, value]) => value);
     if (!criteria.length) throw new Problem("search.no_person");
-    criteria.push(["_count", String(FOUND_MAX)]);
-    const { total, described, causes } = await search(session, "Patient", criteria);
-    setFound({ total, causes, matches: await matchesIn(session, described, byRecord) });
+    setFound(await findPatients(session, criteria, byRecord));
   }
 
   return html`
@@ -192,12 +247,6 @@ export function PatientSearch({ session, byRecord, children }) {
         <${Samples} kind="names" name="name" />
       <//>
     </div>
-    <p aria-live="polite">
-      ${found && (found.total > FOUND_MAX ? t("clinician.search.too_many") : t("clinician.search.found", { count: found.matches.length }))}
-    </p>
-    ${found?.causes.map((cause) => html`<p class="muted">${t(cause === "other-authors" ? "clinician.search.other_authors" : "clinician.search.incomplete")}</p>`)}
-    <ul class="list">
-      ${found?.matches.map(({ id, person }) => html`<li key=${id}>${children(id, person)}</li>`)}
-    </ul>
+    <${Matches} found=${found}>${children}<//>
   `;
 }

@@ -41,14 +41,15 @@ export function describedIn({ entry = [] }) {
 export const leading = (id, described) =>
   described.toSorted((a, b) => Number(a.rank) - Number(b.rank))[0] ?? { id };
 
-/** Returns a name with the birth date and number. @param {Person} person @param {string[]} more */
-export function inWords({ id, name, birth_date: born = "", number }, ...more) {
+/** @param {string} born A FHIR date. */
+export function bornInWords(born) {
   const isDay = /^\d{4}-\d\d-\d\d$/.test(born);
+  return t("clinician.born", { date: isDay ? date(Date.parse(`${born}T12:00`)) : born });
+}
+
+/** Returns a name with the birth date and number. @param {Person} person @param {string[]} more */
+export function inWords({ id, name, birth_date: born, number }, ...more) {
   const called = name || t("cases.patient", { id: shortId(id) });
-  const facts = [
-    born && t("clinician.born", { date: isDay ? date(Date.parse(`${born}T12:00`)) : born }),
-    ...more,
-    number,
-  ].filter(Boolean);
+  const facts = [born && bornInWords(born), ...more, number].filter(Boolean);
   return facts.length ? `${called} (${facts.join(", ")})` : called;
 }

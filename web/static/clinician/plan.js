@@ -6,7 +6,7 @@ import { Resource } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Details, Field, Form, Page, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
-import { BackToRecord, aboutPatient, identify, idsOf, search } from "./patients.js";
+import { BackToRecord, inChart, identify, idsOf, lookUpInChart, search } from "./patients.js";
 import { proposePlan } from "./proposal.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
@@ -18,7 +18,7 @@ import { proposePlan } from "./proposal.js";
 const ON_LEDGER = "urn:medlock:extension:care-plan";
 const CATEGORY = "urn:medlock:category";
 
-export default aboutPatient(CarePlans);
+export default inChart(CarePlans);
 
 /** @param {PatientProps} props */
 function CarePlans({ session, patient }) {
@@ -44,7 +44,7 @@ function CarePlans({ session, patient }) {
  */
 async function loadPlans(session, patient) {
   const [person, listed, { resources }] = await Promise.all([
-    identify(session, patient),
+    identify(session, patient, lookUpInChart),
     listPlans(session, patient),
     search(session, "CarePlan", [
       ["patient", patient],

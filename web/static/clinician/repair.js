@@ -1,19 +1,19 @@
 /** Proposes to merge two records of one person, or to separate the records of two people. */
 
 import { useState } from "preact/hooks";
-import { ifUnavailable, useSuccess } from "../lib/cases.js";
+import { ifUnavailable, patientOf, useSuccess } from "../lib/cases.js";
 import { describe } from "../lib/fhir.js";
-import { Problem } from "../lib/problems.js";
 import { Button, Choice, Choices, Form, Page, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import {
   BackToRecord,
   CorrectLink,
   PatientSearch,
-  aboutPatient,
+  inChart,
   everything,
   identify,
 } from "./patients.js";
+import { remember } from "./banner.js";
 import { inWords, leading } from "./person.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
@@ -24,7 +24,7 @@ import { inWords, leading } from "./person.js";
 /** @typedef {Awaited<ReturnType<typeof loadRecord>>} Loaded */
 /** @typedef {Loaded & {session: Session, other: Person, finish: (text: string) => unknown}} RepairProps */
 
-export default aboutPatient(Repair);
+export default inChart(Repair);
 
 /** @param {PatientProps} props */
 function Repair({ session, patient }) {
@@ -60,7 +60,7 @@ function Repair({ session, patient }) {
               <${Button} kind="link" action=${() => setOther(null)}
                 >${t("clinician.repair.another")}<//
               >
-              ${!loaded.pending.some((merge) => merge.patient === other.patient) && html`<${Merge} ...${{ ...loaded, session, other, finish }} />`}
+              ${mayMerge(loaded, other.patient) && html`<${Merge} ...${{ ...loaded, session, other, finish }} />`}
               <${Separate} ...${{ ...loaded, session, other, finish, doubtful }} />`
           : html`${notice}
               ${loaded.corrections.map(
@@ -102,8 +102,11 @@ async function loadRecord(session, patient) {
   const others = /** @type {any[]} */ (duplicates).map((each) =>
     each.patient === patient ? each.other : each.patient,
   );
+  const person = leading(patient, described);
+  remember(patient, { person });
   return {
-    own: { patient, person: inWords(leading(patient, described)) },
+    own: { patient, person: inWords(person) },
+    merged: new Set(described.filter((it) => it.merged).map((it) => patientOf(it.resource.id))),
     pending,
     corrections: /** @type {{time_ms: number}[]} */ (corrections),
     movable: resources.filter(({ id }) => ours.has(id)),
@@ -128,6 +131,10 @@ async function loadPending(session, patient) {
   }
   return pending;
 }
+
+/** @param {Loaded} loaded @param {string} other */
+const mayMerge = ({ pending, merged }, other) =>
+  !merged.has(other) && !pending.some(({ patient }) => patient === other);
 
 /** @param {RepairProps} props */
 function Merge({ session, own, other, finish }) {
@@ -168,7 +175,6 @@ function Separate({ session, own, other, movable, doubtful, finish }) {
   /** @param {unknown} _ @param {FormData} all */
   async function separate(_, all) {
     const records = all.getAll("records");
-    if (!records.length) throw new Problem("patient.no_records");
     const { moved, unclear } = await session.post("/v1/gateway/patients/separate", {
       patient: own.patient,
       other: other.patient,

@@ -1,8 +1,8 @@
 /** Lists a patient's open transfers and signed forms, which staff can withdraw. */
 
-import { ifUnavailable, useSuccess } from "../lib/cases.js";
+import { byPerson, ifUnavailable, useSuccess } from "../lib/cases.js";
 import { Withdraw } from "../lib/staff-consents.js";
-import { Failure, html, useLoad } from "../lib/ui.js";
+import { Loaded, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
 import { idsOf } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
@@ -11,9 +11,9 @@ import { idsOf } from "./patients.js";
 export function SharedByStaff({ session, patient, onWithdrawn }) {
   const load = useLoad(() => loadShared(session, patient));
   const { notice, succeed } = useSuccess(() => load.reload().then(onWithdrawn));
-  if (load.error) return html`<${Failure} error=${load.error} retry=${load.reload} />`;
-  /** @param {any} listed */
-  function card({ id, grantee, consent: { by_staff, valid_until_ms } }) {
+  /** @param {any[]} alike The one that lasts longest comes first. */
+  function card([{ id, grantee, consent }]) {
+    const { by_staff, valid_until_ms } = consent;
     const values = {
       from: session.nameOf(by_staff.hospital),
       to: grantee.organization_name,
@@ -24,7 +24,7 @@ export function SharedByStaff({ session, patient, onWithdrawn }) {
       <${Withdraw} ...${{ session, id, succeed }} />
     </div>`;
   }
-  return html`${notice}${load.data?.map(card)}`;
+  return html`${notice}<${Loaded} load=${load}>${() => load.data?.map(card)}<//>`;
 }
 
 /**
@@ -35,11 +35,13 @@ async function loadShared(session, patient) {
   const lists = (await idsOf(session, patient)).map((id) =>
     session.list(`/v1/patients/${id}/consents?limit=200`).catch(ifUnavailable([])),
   );
-  return (await Promise.all(lists)).flat().filter(({ consent, grantee }) => {
+  const open = (await Promise.all(lists)).flat().filter(({ consent, grantee }) => {
     if (!consent.by_staff || consent.revoked_ms) return false;
     const parties = [session.actingFor(consent.by_staff.hospital), grantee.organization];
     return (
       session.nowMs() < consent.valid_until_ms && parties.includes(session.wallet.organization)
     );
   });
+  open.sort((a, b) => b.consent.valid_until_ms - a.consent.valid_until_ms);
+  return byPerson(open, ({ decision }) => decision);
 }

@@ -5,13 +5,14 @@ import { NoteField, regulators, submitWithNote, useSuccess } from "../lib/cases.
 import { staffGrant } from "../lib/staff-consents.js";
 import { Field, Form, Page, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
-import { BackToRecord, aboutPatient, lookUp } from "./patients.js";
+import { BackToRecord, inChart, lookUpInChart } from "./patients.js";
 import { inWords } from "./person.js";
+import { forgetAccess } from "./banner.js";
 import { SharedByStaff } from "./shared.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
 
-export default aboutPatient(Transfer);
+export default inChart(Transfer);
 
 /** @param {PatientProps} props */
 function Transfer({ session, patient }) {
@@ -33,6 +34,11 @@ function Transfer({ session, patient }) {
     await succeed(t("clinician.transfer.done", { name: session.nameOf(receiver) }));
   }
 
+  function onWithdrawn() {
+    forgetAccess();
+    return succeed("");
+  }
+
   const form = html`<${Form} submit=${t("clinician.transfer.submit")} action=${transfer}>
     <${Field}
       name="receiver"
@@ -49,7 +55,7 @@ function Transfer({ session, patient }) {
   const answer = () => t(`clinician.transfer.${ownId ? "answer" : "elsewhere"}`, load.data);
   return html`<${Page} title=${t("clinician.transfer.title")} answer=${answer} load=${load}>
     ${ownId && (notice || form)}
-    <${SharedByStaff} key=${sent} ...${{ session, patient }} onWithdrawn=${() => succeed("")} />
+    <${SharedByStaff} key=${sent} ...${{ session, patient }} onWithdrawn=${onWithdrawn} />
     <${BackToRecord} patient=${patient} />
   <//>`;
 }
@@ -59,7 +65,7 @@ function Transfer({ session, patient }) {
  * @param {Session} session @param {string} patient
  */
 async function loadPatient(session, patient) {
-  const person = await lookUp(session, patient);
+  const person = await lookUpInChart(session, patient);
   const { organization } = (await session.get(`/v1/principals/${person.id}`)).principal;
   const ownId = organization === session.wallet.organization ? person.id : "";
   return { person: inWords(person), ownId, hospital: session.nameOf(organization) };

@@ -3,7 +3,7 @@
 import { explain } from "../lib/problems.js";
 import { html } from "../lib/ui.js";
 import { hasText, t } from "../lib/i18n.js";
-import { goodsName } from "./wording.js";
+import { goodsText } from "./wording.js";
 /** @import {Problem} from "../lib/problems.js" */
 
 /** @param {string} code */
@@ -23,13 +23,16 @@ export function Finding({ code, isOwn = true }) {
   </p>`;
 }
 
-/** The problems with the events of a capture. @param {{problems: Problem[]}} props */
-export const Findings = ({ problems }) =>
+/**
+ * The problems with the events of a capture. `amounts` says how much of a lot they are about.
+ * @param {{problems: Problem[], amounts?: Record<string, string>}} props
+ */
+export const Findings = ({ problems, amounts = {} }) =>
   problems.map((problem) => {
     const { code, document } = problem;
     const state = t(isRecorded(problem) ? "goods.capture.recorded" : "goods.capture.refused");
     return html`<div class="notice warning">
-      <p>${document.goods && `${goodsName(document.goods)}: `}${state}</p>
+      <p>${document.goods && `${goodsText(document.goods, amounts[document.goods])}: `}${state}</p>
       ${isFinding(code) ? html`<${Finding} code=${code} />` : html`<p>${explain(problem).sentences}</p>`}
     </div>`;
   });

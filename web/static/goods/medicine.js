@@ -2,10 +2,11 @@
 
 import { useState } from "preact/hooks";
 import { Chart } from "../lib/chart.js";
-import { Button, Page, Table, href, html, useLoad } from "../lib/ui.js";
+import { Button, Page, href, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
 import { OutOfDate } from "./findings.js";
 import { LiftHold, PlaceHold } from "./holds.js";
+import { SortedTable } from "./sorted-table.js";
 import { Count, PostNotice, endNotice } from "./stock-forms.js";
 import { expiryText, goodsName, lotText, quantityText, unitName } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
@@ -55,18 +56,44 @@ export function medicinesIn(rows) {
     });
 }
 
+/** Lists each amount that is on hold with its reason. @param {any[]} held @param {string} unit */
+const heldText = (held, unit) =>
+  held.map(
+    ({ reason, quantity }) =>
+      html`<div class="held">
+        ${quantityText(quantity, unit)}${" "}
+        <span class="badge bad">${t(`goods.stock.holds.${reason}`)}</span>
+      </div>`,
+  );
+
+/** Returns what the `FIGURES` are sorted by. @param {any} row */
+export const keysOf = (row) => [
+  row.days_of_supply,
+  ...[row.usable, row.held, row.on_the_way, row.use_per_day, row.will_expire],
+];
+
 /** Returns the cells for `FIGURES`. @param {any} row */
 export const figuresOf = (row) => [
   row.days_of_supply === null
     ? t("goods.stock.unused")
     : html`<span class=${isLow(row) && "badge bad"}>${daysText(row)}</span>`,
   quantityText(row.usable, unitOf(row)),
-  ...[row.held, row.on_the_way].map((each) => (each ? quantityText(each, unitOf(row)) : "–")),
+  row.held ? heldText(row.held_for, unitOf(row)) : "–",
+  row.on_the_way ? quantityText(row.on_the_way, unitOf(row)) : "–",
   row.use_per_day ? estimate(row, row.use_per_day) : "–",
   row.will_expire
     ? html`<span class="badge warning">${estimate(row, row.will_expire)}</span>`
     : "–",
 ];
+
+/** @param {any} lot */
+const lotKeys = (lot) => [
+  ...[lotText(lot.id), lot.expires_ms],
+  ...[lot.in_hand, lot.usable, lot.in_hand - lot.usable, lot.will_expire],
+];
+
+/** Returns a lot's holds besides that which is the reason for its held amount. @param {any} lot @returns {string[]} */
+const furtherHolds = (lot) => lot.holds.slice(lot.held_for.length);
 
 /** @param {{session: Session, id: string}} props */
 export function Medicine({ session, id }) {
@@ -104,8 +131,9 @@ export function Medicine({ session, id }) {
     html`<strong>${lotText(lot.id)}</strong><br /><span class="muted">${nameOf(row)}</span>`,
     expiryText(lot.expires_ms),
     quantityText(lot.in_hand, row.unit),
-    html`${quantityText(lot.usable, row.unit)}
-    ${lot.holds.map((/** @type {string} */ hold) => html`<span class="badge bad">${t(`goods.stock.holds.${hold}`)}</span>`)}`,
+    quantityText(lot.usable, row.unit),
+    html`${heldText(lot.held_for, row.unit)}
+    ${furtherHolds(lot).map((hold) => html`<span class="badge bad">${t(`goods.stock.holds.${hold}`)}</span>`)}`,
     lot.will_expire ? estimate(row, lot.will_expire) : "–",
     html`<div class="filter">
       ${session.wallet.kind !== "auditor" && opener("count", row, lot)}
@@ -116,7 +144,17 @@ export function Medicine({ session, id }) {
   ];
   const lots = own
     .flatMap((each) => each.products)
-    .flatMap((row) => row.lots.map((/** @type {any} */ lot) => lotCells(row, lot)));
+    .flatMap((row) =>
+      row.lots.map((/** @type {any} */ lot) => ({
+        keys: lotKeys(lot),
+        cells: () => lotCells(row, lot),
+      })),
+    );
+  const holders = others.map(({ row, name }) => {
+    const member = session.nameOf(row.organization);
+    const who = html`<strong>${member}</strong><br /><span class="muted">${name}</span>`;
+    return { keys: [member, ...keysOf(row)], cells: () => [who, ...figuresOf(row)] };
+  });
   /** @param {string[]} names */
   const titles = (...names) => names.map((each) => t(`goods.stock.columns.${each}`));
 
@@ -128,7 +166,7 @@ export function Medicine({ session, id }) {
     <${OutOfDate} answer=${load.data} />
     ${own.map((each) => html`<${Outlook} ...${each} atMs=${at_ms} />`)}
     <h2>${t("goods.stock.lots")}</h2>
-    ${lots.length > 0 && html`<${Table} titles=${titles("lot", "expiry", "in_hand", "usable", "will_expire", "actions")} rows=${lots} />`}
+    ${lots.length > 0 && html`<${SortedTable} titles=${titles("lot", "expiry", "in_hand", "usable", "held", "will_expire", "actions")} rows=${lots} />`}
     <div class="actions">${opener("need", wanted)}</div>
     ${form && html`<${FORMS[form.kind]} key=${form.kind + form.lot?.id} session=${session} ...${form} finish=${finish} reload=${load.reload} cancel=${() => setForm(null)} />`}
     <div role="status">${done.text && html`<p class="notice ${done.tone}">${done.text}</p>`}</div>
@@ -137,10 +175,7 @@ export function Medicine({ session, id }) {
     ${
       others.length
         ? html`<div class="stock">
-            <${Table}
-              titles=${titles("member", ...FIGURES)}
-              rows=${others.map(({ row, name }) => [html`<strong>${session.nameOf(row.organization)}</strong><br /><span class="muted">${name}</span>`, ...figuresOf(row)])}
-            />
+            <${SortedTable} titles=${titles("member", ...FIGURES)} rows=${holders} />
           </div>`
         : html`<p>${t("goods.stock.nobody")}</p>`
     }

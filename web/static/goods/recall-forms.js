@@ -148,14 +148,26 @@ async function noteToAll(session, noteText) {
   );
 }
 
+/** Returns whether patients may be unknown as long as nobody has searched. @param {Session} session @param {any} own */
+function mayLackPatients(session, own) {
+  if (own?.acknowledgment && !own.awaited) return false;
+  const role = session.member(session.wallet.organization)?.role ?? "";
+  // Medical records can name the goods even if no event does.
+  return (
+    own?.acknowledgment?.incomplete || own?.dispensings > 0 || ["hospital", "clinic"].includes(role)
+  );
+}
+
 /**
  * The acknowledgment form, prefilled from the previous acknowledgment unless that is outdated, and
- * otherwise from the ledger.
- * @param {{session: Session, id: string, own: any, identified: number | null, reload: () => unknown}} props
+ * otherwise from the ledger. `recipients` is the outcome of the search for patients, if any.
+ * @param {{session: Session, id: string, own: any, reload: () => unknown,
+ *   recipients: {patients: number, complete: boolean} | null}} props
  */
-export function Acknowledge({ session, id, own, identified, reload }) {
+export function Acknowledge({ session, id, own, recipients, reload }) {
   const [isSent, setSent] = useState(false);
-  const isOutdated = Boolean(own?.awaited && own.acknowledgment);
+  const isOutdated = Boolean(own?.awaited && own.acknowledgment?.incomplete === false);
+  const isUnsure = recipients ? !recipients.complete : mayLackPatients(session, own);
   // The patients must be counted again, and a zero could be sent by mistake.
   const start = isOutdated
     ? { ...own, resolved: "", notified: "" }
@@ -176,9 +188,13 @@ export function Acknowledge({ session, id, own, identified, reload }) {
     );
     const [resolved, notified] = [values.resolved, values.notified].map(Number);
     if (notified > resolved) throw new Problem("recall.more_notified");
-    await session.submit([
-      { type: "recall.acknowledge", recall: id, held, dispensed, resolved, notified },
-    ]);
+    const incomplete = Boolean(values.incomplete);
+    const answer = { recall: id, held, dispensed, resolved, notified, incomplete };
+    await session.submit([{ type: "recall.acknowledge", ...answer }]).catch((error) => {
+      // Rules version 2 does not know the field.
+      const isUnknown = incomplete && error.code === "codec.wrong_type";
+      throw isUnknown ? new Problem("recall.cannot_mark", error) : error;
+    });
     await reload();
     setSent(true);
   }
@@ -208,9 +224,17 @@ export function Acknowledge({ session, id, own, identified, reload }) {
     <${Form} submit=${t("goods.acknowledge.send")} action=${send}>
       <div class="counts">
         ${units.map((unit) => [amountField("held", unit), amountField("dispensed", unit)])}
-        ${field("resolved", identified ?? start.resolved ?? 0)}
+        ${field("resolved", recipients?.patients ?? start.resolved ?? 0)}
         ${field("notified", start.notified ?? 0)}
       </div>
+      <${Choice}
+        key=${isUnsure}
+        name="incomplete"
+        defaultChecked=${isUnsure}
+        data-no-draft
+        label=${t("goods.acknowledge.incomplete")}
+      />
+      <p class="muted">${t("goods.acknowledge.incomplete_hint")}</p>
     <//>
     <div role="status">
       ${isSent && html`<p class="notice good">${t("goods.acknowledge.sent")}</p>`}

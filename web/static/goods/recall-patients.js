@@ -16,7 +16,7 @@ import { conditionText, goodsName, stepName, stockText } from "./wording.js";
 /** The gateway is silent until it has logged every read, which can outlast the usual limit. */
 const SEARCH_MS_MAX = 600_000;
 
-/** @param {{session: Session, id: string, count: number, gaps: string[], onFound: (patients: number) => void}} props */
+/** @param {{session: Session, id: string, count: number, gaps: string[], onFound: (found: Recipients | null) => void}} props */
 export function Patients({ session, id, count, gaps, onFound }) {
   const [found, setFound] = useState(/** @type {Recipients | null} */ (null));
   const { kind, organization } = session.wallet;
@@ -27,6 +27,7 @@ export function Patients({ session, id, count, gaps, onFound }) {
   /** @param {{names: string}} values */
   const search = async ({ names }) => {
     setFound(null); // An earlier answer must not stay green if this search fails.
+    onFound(null);
     const answer = await session.get(`/v1/recalls/${id}/recipients`, {
       method: "POST",
       headers: { "Content-Type": "application/json" },
@@ -34,7 +35,7 @@ export function Patients({ session, id, count, gaps, onFound }) {
       signal: AbortSignal.timeout(SEARCH_MS_MAX),
     });
     setFound(answer);
-    onFound(answer.patients);
+    onFound(answer);
   };
 
   return html`

@@ -39,16 +39,25 @@ function answerOf(session, { recall, progress }) {
     return t(recall.lifted ? "goods.recall.lifted" : "goods.recall.closed", {
       date: date(recall.closed_ms),
     });
-  const silent = progress
-    .filter((each) => each.awaited)
-    .map((each) => session.nameOf(each.organization));
-  return t("goods.recall.answer", { count: silent.length, who: listed(silent) });
+  const { silent = [], unfinished = [] } = Object.groupBy(
+    progress.filter(({ awaited }) => awaited),
+    ({ acknowledgment }) => (acknowledgment?.incomplete ? "unfinished" : "silent"),
+  );
+  /** @param {any[]} rows */
+  const named = (rows) => ({
+    count: rows.length,
+    who: listed(rows.map(({ organization }) => session.nameOf(organization))),
+  });
+  const sentences = [];
+  if (silent.length || !unfinished.length) sentences.push(t("goods.recall.answer", named(silent)));
+  if (unfinished.length) sentences.push(t("goods.recall.unfinished", named(unfinished)));
+  return sentences.join(" ");
 }
 
 /** @param {{session: Session, found: Progress, reload: () => unknown}} props */
 function Parts({ session, found, reload }) {
   const { id, recall, scope, outcomes, progress, cut, gaps } = found;
-  const [identified, setIdentified] = useState(/** @type {number | null} */ (null));
+  const [recipients, setRecipients] = useState(null);
   const own = progress.find((each) => each.organization === session.wallet.organization);
   const isOpen = recall.closed_ms === null;
   return html`
@@ -79,9 +88,9 @@ function Parts({ session, found, reload }) {
       key=${recall.covered}
       ...${{ session, id, gaps }}
       count=${own?.dispensings ?? 0}
-      onFound=${setIdentified}
+      onFound=${setRecipients}
     />
-    ${isOpen && html`<${Acknowledge} ...${{ session, id, own, identified, reload }} />`}
+    ${isOpen && html`<${Acknowledge} ...${{ session, id, own, recipients, reload }} />`}
     ${isOpen && mayRecall(session, recall) && html`<${Manage} ...${{ session, id, reload }} />`}
   `;
 }
@@ -141,6 +150,8 @@ function Answers({ session, progress }) {
 /** @param {boolean} awaited @param {any} said */
 function answerBadge(awaited, said) {
   if (!said) return html`<span class="badge bad">${t("goods.recall.not_answered")}</span>`;
+  if (said.incomplete)
+    return html`<span class="badge warning">${t("goods.recall.incomplete")}</span>`;
   if (awaited) return html`<span class="badge bad">${t("goods.recall.outdated")}</span>`;
   return html`<span class="badge good">${t("goods.recall.answered")}</span>`;
 }

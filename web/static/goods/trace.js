@@ -7,7 +7,15 @@ import { dateTime, hasText, listed, t } from "../lib/i18n.js";
 import { Withdraw, mayWithdraw } from "./corrections.js";
 import { Finding, OutOfDate } from "./findings.js";
 import { Temperature, excursionOf, isCharted, rangeText } from "./temperature.js";
-import { conditionText, goodsName, identify, isClass, stepName, stockText } from "./wording.js";
+import {
+  amountsText,
+  conditionText,
+  goodsName,
+  identify,
+  isClass,
+  stepName,
+  stockText,
+} from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -133,7 +141,7 @@ function Leg({ session, leg: { subject, way, steps }, now, range, reload }) {
 
 /** @param {{session: Session, step: any, excursion: string | false, reload: () => unknown}} props */
 function Step({ session, step, excursion, reload }) {
-  const { event, number, findings, level, subject } = step;
+  const { event, number, findings, level, subject, stock } = step;
   const isOwn = event.organization === session.wallet.organization;
   // A supplier's file and a divided event are corrected as a whole, by sending them again.
   const standsAlone = event.binding && event.error === null && !event.vouched && !event.whole;
@@ -145,6 +153,7 @@ function Step({ session, step, excursion, reload }) {
         >${dateTime(event.event_time_ms)}${level > 0 && ` · ${goodsName(subject)}`}</span
       >
     </p>
+    ${stock && html`<p class="stock-after">${t("goods.trace.stock_after", { stock: amountsText(stock) })}</p>`}
     ${findings.length > 0 && html`<div class="notice warning">${findings.map((/** @type {string} */ code) => html`<${Finding} code=${code} isOwn=${isOwn} />`)}</div>`}
     ${isOwn && standsAlone && mayWithdraw(session, event.step) && html`<${Withdraw} ...${{ session, number, reload }} />`}
   </div>`;
@@ -163,9 +172,10 @@ function staysOf(steps) {
 }
 
 /** @param {Session} session @param {any} step */
-function stepText(session, { event }) {
+function stepText(session, { event, amount }) {
   return [
     stepName(event),
+    amount.length > 0 && amountsText(amount),
     event.receiver && t("goods.trace.to", { who: session.nameOf(event.receiver) }),
     hasText(`goods.conditions.${event.disposition}`) && conditionText(event.disposition),
     event.min_mc !== null

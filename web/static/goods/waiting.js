@@ -4,7 +4,7 @@ import { Failure, html } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { Withdraw, mayWithdraw } from "./corrections.js";
 import { Finding } from "./findings.js";
-import { goodsName, stepName } from "./wording.js";
+import { amountsText, goodsText, stepName } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 
 /** Returns nothing at a node that lacks the organization's gateway. @param {Session} session */
@@ -29,10 +29,12 @@ export function Waiting({ session, load: { data, error }, reload }) {
 
 /** @param {{session: Session, event: any, reload: () => unknown}} props */
 function Entry({ session, event, reload }) {
-  const { step, goods, code, number, event_time_ms, until_ms, events } = event;
+  const { step, goods, code, number, event_time_ms, until_ms, events, amount } = event;
   const isQueued = code === "capture.queued";
   return html`<li>
-    <h3>${stepName(event)}${goods && `: ${goodsName(goods)}`}</h3>
+    <h3>
+      ${stepName(event)}${goods && `: ${goodsText(goods, amount.length && amountsText(amount))}`}
+    </h3>
     ${isQueued ? html`<p>${t("goods.waiting.queued", { steps: events })}</p>` : html`<${Finding} code=${code} />`}
     <p class="muted">
       ${t("goods.waiting.happened", { at: dateTime(event_time_ms) })}

@@ -57,6 +57,10 @@ export function goodsName(name) {
   return t(element === "10" ? "goods.names.lot" : "goods.names.pack", { product, number });
 }
 
+/** Formats a ledger name after an amount, if there is one. @param {string} name @param {string} [amount] */
+export const goodsText = (name, amount) =>
+  amount ? `${amount} · ${goodsName(name)}` : goodsName(name);
+
 /** Returns whether `name` is that of a lot or a product, and not of an item. @param {string} name */
 export const isClass = (name) => /^01\/\d{14}(\/10\/[^/]+)?$/.test(name);
 

@@ -16,6 +16,20 @@ export const patientOf = (id) => id.slice(0, 32);
 /** Returns the short number that is printed on a patient's card. @param {string} id */
 export const shortId = (id) => id.slice(0, 6).toUpperCase();
 
+/**
+ * Groups the rows of one of the node's lists by the person whom they are about, whichever of that
+ * person's IDs each is stored under. `caseOf` tells one person's cases apart.
+ * @template {{person: string}} T
+ * @param {T[]} rows @param {(row: T) => string} caseOf
+ */
+export const byPerson = (rows, caseOf = () => "") => [
+  ...Map.groupBy(rows, (row) => `${row.person} ${caseOf(row)}`).values(),
+];
+
+/** Names a member of staff, by role if the name is unknown. @param {string} id */
+export const staffInWords = (id, /** @type {string | null | undefined} */ name, kind = "") =>
+  name ?? `${kind ? t(`kinds.${kind}`) : t("cases.staff")} ${shortId(id)}`;
+
 /** Returns the limits of a field for a birth date. @param {Session} session */
 export function birthDates(session) {
   // Swedish dates are in the ISO format.

@@ -3,9 +3,12 @@
 import { unfinished } from "./unfinished.js";
 /** @import {Session} from "./session.js" */
 
-/** A required check box is a confirmation, which the user must give again. */
+/**
+ * A required check box is a confirmation, which the user must give again. An input has
+ * `data-no-draft` if its page keeps or works out the value.
+ */
 const CONTROLS =
-  "textarea, select, input:not([type=password], [type=file], [type=checkbox][required])";
+  "textarea, select, input:not([type=password], [type=file], [type=checkbox][required], [data-no-draft])";
 
 /** @param {HTMLFormElement} form @returns {any[]} */
 const controlsOf = (form) => [...form.querySelectorAll(CONTROLS)];

@@ -25,6 +25,7 @@ import {
 } from "../record/values.js";
 import { html } from "./ui.js";
 import { t } from "./i18n.js";
+/** @import {Row} from "../record/elements.js" */
 
 /**
  * @typedef {object} RecordContext What the rest of the record says about a resource.
@@ -33,6 +34,9 @@ import { t } from "./i18n.js";
  *   `resource`, or of the one at a path.
  * @property {import("../record/attachments.js").FileProps["read"]} [read] Finds a file in the record.
  * @property {boolean} [isFlat] Whether everything is laid out in full, for printing.
+ * @property {boolean} [isBrief] Whether an entry takes two lines until it is opened.
+ * @property {Set<string>} [erased] The IDs of erased entries, as far as they are known.
+ * @property {Map<any, any[]>} [earlier] The Patients that a merge has replaced with each one.
  * @property {Map<any, string>} [authors] The author of each resource.
  * @property {Map<any, {report: string, position: number}>} [places] Where each result is listed.
  */
@@ -107,6 +111,7 @@ export const ON_LEDGER = "urn:medlock:extension:care-plan";
 /** The uses of a person's names, the least preferred first. Any other use is in the middle. */
 const NAME_RANKS = { old: -1, maiden: -1, usual: 1, official: 2 };
 const SHARED_DRUG = "urn:medlock:extension:shared-medication";
+const TO_PSEUDONYM = /^Patient\/[0-9a-f]{32}$/;
 /** The elements that an entry's title, badges and facts state. */
 const STATED =
   /^((clinicalS|verificationS|s)tatus|doNotPerform|medicationReference|dosage(Instruction)?|value[A-Z].*|component|referenceRange|interpretation|dataAbsentReason|serviceProvider|birthDate|address|telecom|note|modifierExtension)$/;
@@ -214,7 +219,7 @@ export const targetOf = (resource, link, { follow } = ALONE) =>
  * patient's record, so the gateway describes it in the reference.
  * @param {any} resource @param {RecordContext} around
  */
-function medicineOf(resource, around) {
+export function medicineOf(resource, around) {
   const target = targetOf(resource, resource?.medicationReference, around);
   if (target?.resourceType === "Medication") return target;
   const copy = all(resource, "medicationReference.extension").find((it) => it?.url === SHARED_DRUG);
@@ -237,6 +242,14 @@ const namesAt = (value, path) => joined(", ", ...new Set(all(value, path).map(na
 const drugName = (medicine) =>
   nameOf(medicine?.code) || namesAt(medicine, "ingredient.itemCodeableConcept");
 
+/** Returns the record ID of the Medication that a resource refers to, or "". @param {any} resource */
+export const medicineIdOf = (resource) =>
+  /Medication\/([0-9a-f]{64})/.exec(text(resource, "medicationReference.reference"))?.[1] ?? "";
+
+/** @param {any} resource @param {RecordContext} around */
+const missingMedicine = (resource, { erased }) =>
+  t(erased?.has(medicineIdOf(resource)) ? "fhir.erased_medicine" : "fhir.unnamed_medicine");
+
 /** Returns what a resource is about, without its value. @param {any} resource */
 export function subjectOf(resource, around = ALONE) {
   const kind = text(resource, "resourceType");
@@ -253,7 +266,7 @@ export function subjectOf(resource, around = ALONE) {
     nameOf(concept) ||
     namesAt(resource, "reaction.substance") ||
     drugName(kind === "Medication" ? resource : medicineOf(resource, around)) ||
-    (resource?.medicationReference && t("fhir.unnamed_medicine")) ||
+    (resource?.medicationReference && missingMedicine(resource, around)) ||
     (kind === "CarePlan" ? medicalName(all(resource, "category")[0]) : "");
   return titleOf({ kind, code: "", title });
 }
@@ -288,6 +301,10 @@ function otherRows(resource, around, said) {
       ),
     );
   const shown = PAPERWORK.includes(kind) ? {} : major(resource);
+  // The gateway links a person's IDs, which the pages show as one person.
+  shown.link &&= all(resource, "link").filter(
+    (it) => !TO_PSEUDONYM.test(text(it, "other.reference")),
+  );
   if (group === "personal") delete shown.extension;
   else shown.extension &&= all(resource, "extension").filter((it) => !isMinorExtension(it));
   // The line below the title has the day. For a result or a dose that was given, the time matters.
@@ -317,6 +334,14 @@ function providerOf(resource, { follow, authors }) {
     named(follow(resource, "item.encounter"), "serviceProvider") ||
     (authors?.get(resource) ?? "")
   );
+}
+
+/** Returns the numbers that only the Patients which `resource` replaces have. */
+function earlierNumbers(/** @type {any} */ resource, /** @type {RecordContext} */ { earlier }) {
+  /** @param {any} patient */
+  const numbersOf = (patient) => texts(patient, "identifier.value");
+  const numbers = new Set(earlier?.get(resource)?.flatMap(numbersOf));
+  return [...numbers].filter((number) => !numbersOf(resource).includes(number));
 }
 
 /** Summarizes a resource. `facts` and `details` are lists by name. @param {any} resource */
@@ -353,6 +378,7 @@ export function describe(resource, around = ALONE) {
       joined(", ", ...["line", "postalCode", "city"].flatMap((path) => texts(each, path))),
     ),
     contact: [...new Set(texts(resource, "telecom.value"))],
+    earlier_number: earlierNumbers(resource, around),
     notes: texts(resource, "note.text"),
   };
   const details = {
@@ -377,29 +403,53 @@ export const Badges = ({ warnings, resource }) => [
   statusesOf(resource).map((status) => html`<span class="badge warning">${status}</span>`),
 ];
 
+/** @param {Record<string, string[]>} lists @returns {Row[]} */
+const labeled = (lists) =>
+  Object.entries(lists).map(([name, values]) => [t(`fhir.facts.${name}`), values]);
+
+/** Puts rows on one line, which the dose begins. @param {string[]} dosage @param {Row[]} rows */
+function lineOf(dosage, rows) {
+  const known = rows.filter(([, values]) => values.some(Boolean));
+  const phrases = known.map(([label, values]) => `${label}: ${values.filter(Boolean).join(", ")}`);
+  return joined(" · ", ...dosage, ...phrases);
+}
+
 /**
- * Renders one resource, for use below a level 2 heading.
- * @param {{resource: any, source?: string}} props
+ * Renders one resource, for use below a level 2 heading. `mark` follows its badges.
+ * @param {{resource: any, source?: string, mark?: unknown}} props
  */
-export function Resource({ resource, source = "" }) {
+export function Resource({ resource, source = "", mark }) {
   const around = useContext(Around);
   const [isOpen, setOpen] = useState(false);
   const { kind, title, warnings, facts, details } = describe(resource, around);
   const noun = plain("kinds", kind);
-  /** @param {Record<string, string[]>} lists @returns {import("../record/elements.js").Row[]} */
-  const labeled = (lists) =>
-    Object.entries(lists).map(([name, values]) => [t(`fhir.facts.${name}`), values]);
   const said = [subjectOf(resource, around), ...Object.values(facts).flat()];
+  const others = otherRows(resource, around, said);
+  const heading = html`<h3>${title}</h3>
+    <${Badges} ...${{ warnings, resource }} />${mark}`;
+  const origin = html`<p class="muted">
+    ${joined(" · ", title.startsWith(noun) ? "" : noun, dayOf(dateOf(resource)), source)}
+  </p>`;
+  /** @param {any} event */
+  const onToggle = (event) => setOpen(event.target.open);
+  function everything() {
+    const earlier = around.earlier?.get(resource)?.map((it) => listOf(completeRows(it))) ?? [];
+    const replaced = /** @type {Row} */ ([t("fhir.facts.earlier"), earlier]);
+    return listOf([...labeled(details), ...completeRows(resource), replaced]);
+  }
+
+  if (around.isBrief) {
+    const { dosage, ...rest } = facts;
+    return html`<details class="resource brief" onToggle=${onToggle}>
+      <summary>${heading}<span>${lineOf(dosage, [...labeled(rest), ...others])}</span></summary>
+      ${origin} ${isOpen && everything()}
+    </details>`;
+  }
   return html`<div class="resource">
-    <h3>${title}</h3>
-    <${Badges} ...${{ warnings, resource }} />
-    <p class="muted">
-      ${joined(" · ", title.startsWith(noun) ? "" : noun, dayOf(dateOf(resource)), source)}
-    </p>
-    ${listOf([...labeled(facts), ...otherRows(resource, around, said)])}
-    <details class="no-print" onToggle=${(/** @type {any} */ event) => setOpen(event.target.open)}>
+    ${heading} ${origin} ${listOf([...labeled(facts), ...others])}
+    <details class="no-print" onToggle=${onToggle}>
       <summary>${t("app.details")}</summary>
-      ${isOpen && listOf([...labeled(details), ...completeRows(resource)])}
+      ${isOpen && everything()}
     </details>
   </div>`;
 }

@@ -95,15 +95,25 @@ export const dateTime = (ms) => date(ms, { dateStyle: "long", timeStyle: "short"
 /** The time that the network has skipped. Only a test network can do that. */
 export const skipped = { ms: 0 };
 
-/** Formats a relative time, such as "in 3 days" or "5 minutes ago". @param {number} ms */
-export function relative(ms) {
-  /** @type {[Intl.RelativeTimeFormatUnit, number][]} */
+/** Returns a length of time in its largest unit. @param {number} ms @returns {[number, any]} */
+function inLargestUnit(ms) {
+  /** @type {[string, number][]} */
   const units = [
     ["day", 86_400_000],
     ["hour", 3_600_000],
     ["minute", 60_000],
   ];
-  const ahead = ms - Date.now() - skipped.ms;
-  const [unit, size] = units.find(([, size]) => Math.abs(ahead) >= size) ?? ["second", 1000];
-  return new Intl.RelativeTimeFormat(locale).format(Math.round(ahead / size), unit);
+  const [unit, size] = units.find(([, size]) => Math.abs(ms) >= size) ?? ["second", 1000];
+  return [Math.round(ms / size), unit];
 }
+
+/** Formats a relative time, such as "in 3 days" or "5 minutes ago". @param {number} ms */
+export const relative = (ms) =>
+  new Intl.RelativeTimeFormat(locale).format(...inLargestUnit(ms - Date.now() - skipped.ms));
+
+/** Formats a number of units, such as "3 days". @param {number} count @param {string} unit */
+export const timeSpan = (count, unit) =>
+  number(count, { style: "unit", unit, unitDisplay: "long" });
+
+/** Formats a length of time, such as "3 hours". @param {number} ms */
+export const duration = (ms) => timeSpan(...inLargestUnit(Math.max(ms, 0)));

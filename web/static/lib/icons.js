@@ -1,4 +1,4 @@
-/** The menu's icons by page name, as outlines on a grid of 24 by 24. */
+/** The icons of pages and tiles by name, as outlines on a grid of 24 by 24. */
 
 import { html } from "./ui.js";
 
@@ -13,6 +13,7 @@ const WARNING = "M12 4 2 20h20zm0 6v4m0 3v.1";
 const PATHS = {
   accesses: "M2 12q10-13 20 0-10 13-20 0m7 0a3 3 0 1 0 6 0 3 3 0 0 0-6 0",
   alerts: WARNING,
+  allergies: WARNING,
   blocks: "m12 3 8 4v10l-8 4-8-4V7zM4 7l8 4 8-4m-8 4v10",
   card: "M3 5h18v14H3zm9 4v6m-3-3h6",
   deliveries: "M3 14v6h18v-6M12 3v12m-4-4 4 4 4-4",
@@ -23,6 +24,7 @@ const PATHS = {
   find: "M4 10a6 6 0 1 0 12 0 6 6 0 0 0-12 0m11 5 5 5",
   home: "m3 11 9-8 9 8M5 10v11h5v-6h4v6h5V10",
   inbox: "m3 13 3-8h12l3 8v6H3zm0 0h5l1 3h6l1-3h5",
+  medicines: "m5 13 8-8a4 4 0 0 1 6 6l-8 8a4 4 0 0 1-6-6m4-4 6 6",
   members: PEOPLE,
   switch: "M4 8h15m-4-4 4 4-4 4M20 16H5m4-4-4 4 4 4",
   more: "M4 6h16M4 12h16M4 18h16",
@@ -33,6 +35,7 @@ const PATHS = {
   proof: SHIELD,
   recalls: WARNING,
   replace: KEY,
+  results: "M4 4v16h16M8 15l4-5 3 3 5-6",
   scan: "M3 8V4h4m10 0h4v4m0 8v4h-4M7 20H3v-4m5-8v8m4-8v8m4-8v8",
   services: "m8 7-5 5 5 5m8-10 5 5-5 5",
   staff: PEOPLE,

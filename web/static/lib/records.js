@@ -15,8 +15,8 @@ import { keyring, ownerId } from "./wallet.js";
 /** @import {Options, Session} from "./session.js" */
 
 /**
- * @typedef {{id: string, record: any, writer: any, erased: boolean, header: string | null, attachment: string | null}} Listed
- *   An entry of the API's list of records.
+ * @typedef {{id: string, record: any, writer: any, erased: boolean, header: string | null, attachment: string | null, isRestricted?: boolean}} Listed
+ *   An entry of the API's list of records. The patient's pages add `isRestricted`.
  */
 
 const KEY_GRANT_MS = 15_000;

@@ -8,6 +8,8 @@ import { t } from "./i18n.js";
 
 const FRAME_MS = 100;
 const GROUP_SEPARATOR = "\x1d";
+/** No one types the digits of the shortest barcode as a quantity without such a pause. */
+const BURST = { digits: 8, pauseMs: 200 };
 
 /**
  * A barcode input. `onCode` may throw a `Problem`. `onStart` is called when a new scan begins, so
@@ -23,11 +25,24 @@ export function Scanner({ label, submit, onCode, onStart, isLong, samples }) {
 
   // Focus the field, because a user who holds a pack and a scanner has no free hand.
   useLayoutEffect(() => {
+    const takeCode = codesInQuantities();
     /** @param {KeyboardEvent} event */
     function redirect(event) {
+      const field = root.current?.querySelector(isLong ? "textarea" : "input");
+      const focused = /** @type {HTMLInputElement | null} */ (document.activeElement);
       const isCharacter = /^\S$/.test(event.key) && !event.metaKey && !isControl(event);
-      if (isCharacter && !document.activeElement?.matches(":read-write, select"))
-        root.current?.querySelector(isLong ? "textarea" : "input")?.focus();
+      if (!field) return;
+      if (focused?.type !== "number") {
+        if (isCharacter && !focused?.matches(":read-write, select")) field.focus();
+      } else if (event.key === "Enter") {
+        event.preventDefault(); // The next scan follows, and the form is not finished.
+        field.focus();
+      } else if (isCharacter) {
+        const start = takeCode(focused, event);
+        if (start === null) return;
+        field.value = start;
+        field.focus();
+      }
     }
     addEventListener("keydown", redirect);
     return () => removeEventListener("keydown", redirect);
@@ -65,7 +80,7 @@ export function Scanner({ label, submit, onCode, onStart, isLong, samples }) {
     input.value = "";
   }
 
-  return html`<div ref=${root}>
+  return html`<div class="scanner" ref=${root}>
     ${error && html`<${Failure} error=${error} />`}
     <${Form} submit=${submit} action=${(/** @type {any} */ { code }) => found(code.trim())}>
       <${Field}
@@ -86,16 +101,47 @@ export function Scanner({ label, submit, onCode, onStart, isLong, samples }) {
       <${Button} kind="secondary" action=${toggleCamera}
         >${isFilming ? t("scanner.stop") : t("scanner.camera")}<//
       >
+      <label class="button secondary">
+        ${t("scanner.picture")}
+        <input
+          class="visually-hidden"
+          type="file"
+          accept="image/*"
+          onClick=${preload}
+          onChange=${onPicture}
+        />
+      </label>
     </div>
     ${isFilming && html`<${Camera} take=${take} />`}
-    <${Field}
-      label=${t("scanner.picture")}
-      type="file"
-      accept="image/*"
-      onClick=${preload}
-      onChange=${onPicture}
-    />
   </div>`;
+}
+
+/**
+ * Returns a function that watches the characters that are typed into number fields. Once they turn
+ * out to be a code, it takes them out of the field and returns those before the present one.
+ * Otherwise it returns null.
+ */
+function codesInQuantities() {
+  let burst = { before: "", digits: "", lastMs: -Infinity };
+  /** @param {HTMLInputElement} field @param {KeyboardEvent} event */
+  return (field, { key, timeStamp, repeat }) => {
+    const isAfterPause = repeat || timeStamp > burst.lastMs + BURST.pauseMs;
+    if (isAfterPause) burst = { before: field.value, digits: "", lastMs: 0 };
+    if (/[.,]/.test(key)) {
+      // A decimal separator belongs to a quantity, so no code can have begun before it.
+      burst.lastMs = -Infinity;
+      return null;
+    }
+    if (/\d/.test(key) && burst.digits.length + 1 < BURST.digits) {
+      burst.digits += key;
+      burst.lastMs = timeStamp;
+      return null;
+    }
+    burst.lastMs = -Infinity;
+    field.value = burst.before;
+    field.dispatchEvent(new Event("input", { bubbles: true }));
+    return burst.digits;
+  };
 }
 
 /** Windows reports AltGr, with which many keyboards type "]", as Ctrl and Alt. @param {KeyboardEvent} event */

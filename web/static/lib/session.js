@@ -24,6 +24,9 @@ import { isHashOf, owned } from "./ownership.js";
 /** The names of the products in all responses so far, by GTIN. @type {Record<string, string>} */
 export const productNames = {};
 
+/** The prefix of the items in a tab's storage that signing out leaves there. */
+export const SCANNED_GOODS = "scanned goods ";
+
 export class Session {
   /** @type {Promise<string> | null} */
   #token = null;
@@ -67,7 +70,9 @@ export class Session {
 
   /** Signs out. Reloading the document clears all keys and plaintext from memory. */
   async end() {
-    sessionStorage.clear();
+    // Goods that were scanned must outlast an automatic logoff, and name no patient.
+    for (const item of Object.keys(sessionStorage))
+      if (!item.startsWith(SCANNED_GOODS)) sessionStorage.removeItem(item);
     history.replaceState(null, "", "#/");
     location.reload();
   }

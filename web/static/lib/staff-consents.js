@@ -21,7 +21,10 @@ export const staffGrant = async (session, patient, member, terms = {}) => ({
 /** @param {{session: Session, id: string, succeed: (text: string) => Promise<void>}} props */
 export function Withdraw({ session, id, succeed }) {
   async function withdraw() {
-    await session.submit([{ type: "consent.revoke", consent: id }]);
+    // A merged person can have one under each ID, and each of those opens the whole record.
+    const { together } = await session.get(`/v1/consents/${id}`);
+    const revocations = [id, ...together].map((consent) => ({ type: "consent.revoke", consent }));
+    await session.submit(revocations);
     await succeed(t("transfers.ended"));
   }
   return html`<${Button} kind="secondary" aria-describedby=${id} action=${withdraw}

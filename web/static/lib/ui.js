@@ -93,20 +93,28 @@ export function useLoad(load, inputs = [], everyMs = 0) {
 }
 
 /**
- * A page with a question as its title and a one-sentence answer. With `load`, `answer` and the
- * child are functions of the loaded data.
- * @param {{title: string, answer: any, load?: Load<any>, children?: any}} props
+ * A page's heading, which is `title` unless it has children. The browser's history keeps `title`.
+ * @param {{title: string, children?: Children}} props
  */
-export function Page({ title, answer, load, children }) {
+export function Title({ title, children = title }) {
   const heading = useRef(/** @type {HTMLElement | null} */ (null));
   useLayoutEffect(() => {
     document.title = `${title} · Medlock`;
     // Move the focus so that screen readers announce the new page, unless a field has it.
     if (!document.activeElement?.closest("main")) heading.current?.focus({ preventScroll: true });
   }, [title]);
+  return html`<h1 tabindex="-1" ref=${heading}>${children}</h1>`;
+}
+
+/**
+ * A page with a question as its title and a one-sentence answer. With `load`, `answer` and the
+ * child are functions of the loaded data.
+ * @param {{title: string, answer: any, load?: Load<any>, children?: any}} props
+ */
+export function Page({ title, answer, load, children }) {
   const isLoaded = !load || "data" in load;
   return html`
-    <h1 tabindex="-1" ref=${heading}>${title}</h1>
+    <${Title} title=${title} />
     <p class="answer" aria-live="polite">
       ${isLoaded && (typeof answer === "function" ? answer(load?.data) : answer)}
     </p>
@@ -320,14 +328,14 @@ export const Choices = ({ legend, name, options, chosen = [], several }) =>
   </fieldset>`;
 
 /**
- * A table whose rows become lists on a narrow screen.
- * @param {{titles: string[], rows: Children[][]}} props
+ * A table whose rows become lists on a narrow screen. `heads` replaces the cells of its first row.
+ * @param {{titles: string[], rows: Children[][], heads?: Children[]}} props
  */
-export const Table = ({ titles, rows }) =>
+export const Table = ({ titles, rows, heads }) =>
   html`<table class="stacked">
     <thead>
       <tr>
-        ${titles.map((title) => html`<th scope="col">${title}</th>`)}
+        ${heads ?? titles.map((title) => html`<th scope="col">${title}</th>`)}
       </tr>
     </thead>
     <tbody>

@@ -1,8 +1,19 @@
 /** Lists proposals and lets administrators propose and vote. */
 
 import { Problem } from "../lib/problems.js";
-import { Button, Choices, Details, Field, Form, Page, download, html, useLoad } from "../lib/ui.js";
-import { date, dateTime, t } from "../lib/i18n.js";
+import {
+  Button,
+  Choices,
+  Details,
+  Field,
+  Form,
+  Page,
+  Table,
+  download,
+  html,
+  useLoad,
+} from "../lib/ui.js";
+import { date, dateTime, number, t } from "../lib/i18n.js";
 import { proposalsFor, subjectText } from "./proposals.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -48,9 +59,9 @@ export default function Votes({ session }) {
   <//>`;
 }
 
-/** @param {Context & {found: {id: string, proposal: any, votes: any[], voters: number, needed: number, isWaiting: boolean, fingerprint: string | null, goods: any}}} props */
+/** @param {Context & {found: {id: string, proposal: any, votes: any[], voters: number, needed: number, isWaiting: boolean, fingerprint: string | null, goods: any, parameters: any[]}}} props */
 function Proposal({ session, consortium, reload, found }) {
-  const { id, proposal, votes, voters, needed, isWaiting, fingerprint, goods } = found;
+  const { id, proposal, votes, voters, needed, isWaiting, fingerprint, goods, parameters } = found;
   const { card, type, forced, successor, loss, after_ms, at_ms } = proposal.subject;
   const keys = requiredKeys(consortium, proposal.subject);
   const { member } = session.network;
@@ -83,6 +94,7 @@ function Proposal({ session, consortium, reload, found }) {
   return html`<article class="card">
     <h2>${subjectText(session, proposal.subject)}</h2>
     <p>${t(`network.effects.${type}`, { ...proposal.subject, when })}</p>
+    ${parameters.length > 0 && html`<${Parameters} parameters=${parameters} />`}
     ${hasGoods && html`<p>${t("network.votes.goods")}</p>`}
     ${type === "rules.activate" && forced && html`<p><strong>${t("network.votes.forced_rules")}</strong></p>`}
     ${successor && html`<p>${t("network.votes.successor", { who: session.nameOf(successor) })}</p>`}
@@ -127,6 +139,21 @@ function Proposal({ session, consortium, reload, found }) {
     ${keys.has(member) && html`<div class="actions"><${Button} kind="secondary" action=${save}>${t("network.votes.save_readiness")}<//></div>`}
     <${Details}><code>${id}</code><//>
   </article>`;
+}
+
+/** @param {{parameters: {name: string, meaning: string, current: number, proposed: number}[]}} props */
+function Parameters({ parameters }) {
+  const titles = ["limit", "meaning", "current", "proposed"];
+  const rows = parameters.map(({ name, meaning, current, proposed }) => [
+    html`<code>${name}</code>`,
+    html`<span lang="en">${meaning}</span>`,
+    number(current),
+    html`<strong>${number(proposed)}</strong>`,
+  ]);
+  return html`<${Table}
+    titles=${titles.map((it) => t(`network.votes.columns.${it}`))}
+    rows=${rows}
+  />`;
 }
 
 /** @param {{id: string, session: Session, reload: () => unknown}} props */

@@ -8,8 +8,10 @@ import { ChangeNotice } from "./change-notice.js";
 import { inForce, partsInWords, purposesInWords, readerInWords, revocations } from "./consents.js";
 import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
 import { entriesOf } from "./entries.js";
-import { partsOf } from "./parts.js";
-import { Note, Reveal, patientPage, shortNumber } from "./frame.js";
+import { withDrugNames } from "./drug-names.js";
+import { partsOf, withEmptyParts } from "./parts.js";
+import { Note, Reveal, patientPage } from "./frame.js";
+import { shortNumber } from "./patient.js";
 /** @import {BodyProps, View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 
@@ -47,7 +49,7 @@ async function load(patient) {
     logOf(patient),
     patient.listAll("consents"),
     emergenciesOf(patient),
-    entriesOf(patient),
+    entriesOf(patient).then((entries) => withDrugNames(patient, entries)),
     patient.changes(),
   ]);
   const names = await patient.names(accesses);
@@ -57,6 +59,10 @@ async function load(patient) {
     const name = reads.find(({ reader }) => reader.name)?.reader.name;
     for (const { reader } of reads) reader.name = name;
   }
+  const signers = [
+    ...consents.map(({ consent }) => consent.mandate?.proxy),
+    ...accesses.map(({ dispute }) => dispute?.disputed_by),
+  ];
   return {
     accesses,
     hasMore,
@@ -65,7 +71,8 @@ async function load(patient) {
     changes,
     names,
     labels: new Map(entries.map(({ id, label }) => [id, label])),
-    parts: await partsOf(patient, entries),
+    parts: await withEmptyParts(patient, await partsOf(patient, entries)),
+    signerName: await patient.signerNames(signers),
   };
 }
 
@@ -115,7 +122,7 @@ function Body({ data, view }) {
         </section>`,
     )}
     ${data.hasMore && html`<${Button} kind="secondary" action=${showEarlier}>${t("patient.earlier")}<//>`}
-    ${data.emergencies.map(({ id, emergency, owner }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency, owner }} />`)}
+    ${data.emergencies.map((listed) => html`<${EmergencyNotice} key=${listed.id} patient=${patient} ...${listed} />`)}
     ${data.changes.map((each) => html`<${ChangeNotice} key=${each.id} view=${view} ...${each} />`)}
     <p class="muted">${t("patient.accesses.footnote")}</p>
   `;
@@ -166,13 +173,22 @@ function Line({ looks, data, view }) {
       !isBlocked &&
       html`<${Button} kind="secondary" action=${block}>${t("patient.accesses.block")}<//>`,
   ];
+  const remedies = undisputed.length
+    ? html`<${Reveal}
+        label=${t("patient.dispute.open")}
+        form=${(/** @type {() => void} */ close) => html`<${DisputeForm} reads=${undisputed} ...${{ view, close }} />`}
+        >${buttons}<//
+      >`
+    : buttons.some(Boolean) && html`<div class="actions">${buttons}</div>`;
   /** @param {any} read */
   function grounds(read) {
     const cited = data.consents.find(({ id }) => id === read.access.cited)?.consent;
-    let right = cited ? (cited.by_staff?.kind ?? "dated_consent") : read.access.basis;
+    const who = data.signerName(cited?.mandate?.proxy);
+    let right = read.access.basis;
+    if (cited) right = cited.by_staff?.kind ?? (who ? "proxy_consent" : "dated_consent");
     if (!isOwn(read)) right = "moved";
     if (read.access.flagged) right = "flagged";
-    const values = { date: date(cited?.granted_ms ?? 0), number: shortNumber(access.actor) };
+    const values = { who, date: date(cited?.granted_ms ?? 0), number: shortNumber(access.actor) };
     return t(`patient.accesses.rights.${right}`, values);
   }
   return html`<li class="access">
@@ -186,17 +202,8 @@ function Line({ looks, data, view }) {
       ${[...new Set(reads.map(grounds))].join(" ")}${" "}
       ${deferred && t("patient.accesses.deferred", { time: dateTime(deferred.accessed_ms) })}
     </p>
-    ${reads.filter(isOwn).map(({ id, dispute, owner }) => dispute && html`<${Dispute} key=${id} ...${{ patient, dispute, owner }} />`)}
-    ${
-      patient.may("consent") &&
-      (undisputed.length
-        ? html`<${Reveal}
-            label=${t("patient.dispute.open")}
-            form=${(/** @type {() => void} */ close) => html`<${DisputeForm} reads=${undisputed} ...${{ view, close }} />`}
-            >${buttons}<//
-          >`
-        : html`<div class="actions">${buttons}</div>`)
-    }
+    ${reads.filter(isOwn).map(({ id, dispute, owner }) => dispute && html`<${Dispute} key=${id} who=${data.signerName(dispute.disputed_by)} ...${{ patient, dispute, owner }} />`)}
+    ${patient.may("consent") && remedies && html`<div class="no-print"><${Details} summary=${t("patient.accesses.what_to_do")}>${remedies}<//></div>`}
   </li>`;
 }
 
@@ -230,10 +237,12 @@ function Titles({ titles }) {
   ${more.length > 0 && html`<${Details} summary=${t("patient.accesses.more", { count: more.length })}>${list(more)}<//>`}`;
 }
 
-/** @param {{patient: Patient, dispute: any, owner: string}} props */
-const Dispute = ({ patient, dispute, owner }) =>
+/** @param {{patient: Patient, dispute: any, owner: string, who: string}} props */
+const Dispute = ({ patient, dispute, owner, who }) =>
   html`<div class="notice warning">
-    <p>${t("patient.dispute.reported", { date: date(dispute.disputed_ms) })}</p>
+    <p>
+      ${t(who ? "patient.dispute.reported_by" : "patient.dispute.reported", { who, date: date(dispute.disputed_ms) })}
+    </p>
     <${Note} patient=${patient} owner=${owner} hash=${dispute.note} />
     <p>
       ${dispute.outcome ? t(`patient.outcomes.${dispute.outcome}`) : t("patient.dispute.waiting")}

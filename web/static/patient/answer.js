@@ -1,4 +1,4 @@
-/** Answers an access request. Only a patient who does so loads this. */
+/** Replaces a member's permissions. Only a patient who gives one or answers a request loads this. */
 
 import { loadPart, t } from "../lib/i18n.js";
 import { heldBy, revocations } from "./consents.js";
@@ -37,11 +37,12 @@ async function remainders(patient, held, request) {
 }
 
 /**
- * Answers an access request, and replaces the asker's permissions for its purposes with `grants` in
- * the same transaction. No grants mean no. Returns a warning if some permissions may remain, or else "".
- * @param {Patient} patient @param {{id: string, request: any}} asked @param {any[]} grants
+ * Submits `actions`, and ends the permissions that an organization has for some purposes in the same
+ * transaction. Returns a warning if some permissions may remain, or else "".
+ * @param {Patient} patient @param {{organization: string, purposes: string[]}} request
+ * @param {any[]} actions
  */
-export async function answerRequest(patient, { id, request }, grants = []) {
+export async function replacePermissions(patient, request, actions) {
   // The page may be older than a permission that was given on another device.
   await patient.loadLinks();
   const held = heldBy(await patient.listAll("consents"), request);
@@ -50,10 +51,18 @@ export async function answerRequest(patient, { id, request }, grants = []) {
     .filter(patient.mayRevoke)
     .filter((permission) => !permission.owner || !otherPurposes(permission, request).length);
   const kept = await remainders(patient, ours, request);
-  const effect = grants.length ? "permit" : "deny";
-  const answer = { type: "access.decide", request: id, effect, consent: grants[0]?.consent };
-  await patient.session.submit([...revocations(ours), ...kept, ...grants, answer]);
+  await patient.session.submit([...revocations(ours), ...kept, ...actions]);
   if (ours.length === held.length && patient.links?.length === patient.governed.length) return "";
   await loadPart("links");
   return ` ${t("links.may_remain")}`;
+}
+
+/**
+ * Answers an access request with `grants`, as in `replacePermissions`. No grants mean no.
+ * @param {Patient} patient @param {{id: string, request: any}} asked @param {any[]} grants
+ */
+export function answerRequest(patient, { id, request }, grants = []) {
+  const effect = grants.length ? "permit" : "deny";
+  const answer = { type: "access.decide", request: id, effect, consent: grants[0]?.consent };
+  return replacePermissions(patient, request, [...grants, answer]);
 }

@@ -5,7 +5,7 @@ import { Invitation } from "../lib/invitation.js";
 import { Problem } from "../lib/problems.js";
 import { Choice, Choices, Field, Form, Page, href, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
-import { shortNumber } from "./frame.js";
+import { shortNumber } from "./patient.js";
 import { RestrictedBox } from "./permit-form.js";
 import { ProxyName } from "./proxy-name.js";
 /** @import {Card} from "../lib/cosigning.js" */

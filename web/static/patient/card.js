@@ -9,7 +9,8 @@ import { Button, Details, download, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { RecordView } from "../record/view.js";
 import { summaryOf } from "./entries.js";
-import { patientPage, shortNumber } from "./frame.js";
+import { patientPage } from "./frame.js";
+import { shortNumber } from "./patient.js";
 import { Opened } from "./opened.js";
 import { printEntries } from "./print.js";
 /** @import {ViewProps} from "../record/summary.js" */
@@ -35,24 +36,16 @@ async function load(patient) {
     code: appointment
       ? (await session.get(`/v1/principals/${id}`)).card_code
       : await cardCode(id, await encryptionKey(session.wallet.encryptionKeys[0])),
-    entries: await summaryOf(patient),
+    ...(await summaryOf(patient)),
     isCovered: !categories.length || categories.includes(await emergencySummary(id)),
   };
 }
 
 /** The card is only a part of the record. @param {ViewProps} props */
-function show(props) {
-  // Whoever reads the card in a hurry must not take a merged ID's name for a second person's.
-  const people = props.items.filter(({ kind }) => kind === "Patient");
-  const others = people.filter(({ id }) => !id.startsWith(props.whose ?? ""));
-  const hidden = others.length < people.length ? others : [];
-  const items = props.items.filter((item) => !hidden.includes(item));
-  const total = (props.total ?? 0) - hidden.length;
-  return html`<${RecordView} ...${{ ...props, items, total }} isWhole=${false} isFlat />`;
-}
+const show = (props) => html`<${RecordView} ...${props} isWhole=${false} isFlat />`;
 
 /** @param {BodyProps<typeof load>} props */
-function Body({ data: { code, entries }, view: { patient } }) {
+function Body({ data: { code, entries, restricted }, view: { patient } }) {
   return html` <section class="notice bad emergency-card">
       <${QrCode} text=${code} label=${t("patient.card.code")} />
       <div>
@@ -67,6 +60,7 @@ function Body({ data: { code, entries }, view: { patient } }) {
         </div>
       </div>
     </section>
+    ${restricted > 0 && !patient.appointment && html`<p class="notice warning no-print">${t("patient.card.restricted", { count: restricted })}</p>`}
     ${entries.length > 0 && html`<${Opened} listed=${entries} ...${{ patient, show }} />`}
     <div class="no-print">
       <p class="muted">${t("patient.card.footnote")}</p>

@@ -3,7 +3,8 @@
 import { unreachable } from "../lib/problems.js";
 import { Button, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, loadPart, t } from "../lib/i18n.js";
-import { Reveal, shortNumber } from "./frame.js";
+import { Reveal } from "./frame.js";
+import { shortNumber } from "./patient.js";
 /** @import {View} from "./frame.js" */
 
 await loadPart("access");

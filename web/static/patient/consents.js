@@ -33,12 +33,18 @@ export function readerInWords(reader, name) {
   return t(`patient.readers.${name ? named : reader.kind}`, { ...reader, name });
 }
 
-/** @param {Patient} patient */
+/** Returns the parts that the patient can choose. @param {Patient} patient */
 export async function loadParts(patient) {
   const { entriesOf, restrictedCategory } = await entriesModule();
   const { partsOf } = await import("./parts.js").catch(unreachable);
   const parts = await partsOf(patient, await entriesOf(patient));
   return parts.set(await restrictedCategory(patient.id), t("patient.parts.restricted"));
+}
+
+/** Returns the names of all parts that a consent can name. @param {Patient} patient */
+export async function loadPartNames(patient) {
+  const { withEmptyParts } = await import("./parts.js").catch(unreachable);
+  return withEmptyParts(patient, await loadParts(patient));
 }
 
 /** Returns the consents that apply now or will later. @param {any[]} consents @param {"permit" | "deny"} effect */

@@ -3,7 +3,7 @@
 import { Loaded, html, useLoad } from "../lib/ui.js";
 import { date, loadPart, t } from "../lib/i18n.js";
 import {
-  loadParts,
+  loadPartNames,
   partsInWords,
   purposesInWords,
   readerInWords,
@@ -23,6 +23,7 @@ export async function withReaders(patient, found) {
   const { apps } = isNameMissing
     ? await patient.session.get("/v1/apps").catch(() => ({ apps: [] }))
     : { apps: [] };
+  const signerName = await patient.signerNames(found.map(({ consent }) => consent.mandate?.proxy));
   return found
     .toSorted(
       (a, b) =>
@@ -37,13 +38,14 @@ export async function withReaders(patient, found) {
         who: clinician
           ? readerInWords({ kind: is_app ? "app" : "clinician", organization }, known)
           : organization,
+        proxy: signerName(listed.consent.mandate?.proxy),
         author: listed.consent.by_staff && patient.session.nameOf(listed.consent.by_staff.hospital),
       };
     });
 }
 
-/** @param {{who: string, author?: string, consent: any, status: string}} listed @param {Map<string, string>} parts */
-export function sentenceOf({ who, author, consent, status }, parts) {
+/** @param {{who: string, author?: string, proxy?: string, consent: any, status: string}} listed @param {Map<string, string>} parts */
+export function sentenceOf({ who, author, proxy, consent, status }, parts) {
   const { effect, data_period: period, valid_from_ms: startMs } = consent;
   const tense = ["ended", "erased"].includes(status) ? "past" : "present";
   const until = untilInWords(consent.revoked_ms ?? consent.valid_until_ms);
@@ -57,6 +59,7 @@ export function sentenceOf({ who, author, consent, status }, parts) {
       until: status === "erased" ? t("patient.until.erased") : until,
     }),
     consent.by_staff && t(`patient.permissions.${consent.by_staff.kind}`),
+    proxy && t("patient.permissions.decided_by", { who: proxy, date: date(consent.granted_ms) }),
     startMs > consent.granted_ms && t("patient.permissions.start", { date: date(startMs) }),
     period &&
       t("patient.permissions.period", {
@@ -68,23 +71,36 @@ export function sentenceOf({ who, author, consent, status }, parts) {
     .join(" ");
 }
 
-/** Shows the permissions that an answer to a request replaces. @param {{patient: Patient, held: any[]}} props */
-export function Held({ patient, held }) {
+/** Of a transfer under several merged IDs, keeps the newest. @param {any[]} consents Newest first. */
+export const withoutRepeats = (consents) =>
+  consents.filter(
+    (listed) =>
+      !listed.consent.by_staff ||
+      listed === consents.find(({ decision }) => decision === listed.decision),
+  );
+
+/**
+ * Shows the permissions that a new one replaces, or the answer if the patient `isAsked`.
+ * @param {{patient: Patient, held: any[], isAsked?: boolean}} props
+ */
+export function Held({ patient, held, isAsked }) {
   const load = useLoad(async () => {
     const restricted = await (await entriesModule()).restrictedCategory(patient.id);
     let parts = new Map([[restricted, t("patient.parts.restricted")]]);
     // Other parts are named after their entries, and a proxy's read of those must wait for a click.
     const categories = held.flatMap(({ consent }) => consent.categories);
     if (!patient.appointment && categories.some((id) => id !== restricted))
-      parts = await loadParts(patient);
-    return (await withReaders(patient, held)).map(
+      parts = await loadPartNames(patient);
+    return withoutRepeats(await withReaders(patient, held)).map(
       (listed) =>
         html`<li>
           ${sentenceOf(listed, parts)} ${!patient.mayRevoke(listed) && t("links.not_ours")}
         </li>`,
     );
   }, [held.map(({ id }) => id).join()]);
-  return html`<p><strong>${t("patient.permissions.held")}</strong></p>
+  return html`<p>
+      <strong>${t(isAsked ? "patient.permissions.held" : "patient.permissions.replaced")}</strong>
+    </p>
     <${Loaded} load=${load}
       ><ul>
         ${load.data}

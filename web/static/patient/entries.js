@@ -47,24 +47,31 @@ async function storedOf(patient) {
   if (!patient.may("read")) return [];
   const all = await patient.gather((id) => readerOf(patient, id).list(patient.categories));
   await forgetErased(patient, all);
+  patient.erased = all.filter(({ erased }) => erased);
   const stored = all.filter((each) => each.record.content && !each.erased);
+  const restricted = await restrictedCategory(patient.id);
+  for (const entry of stored)
+    entry.isRestricted =
+      patient.ownCategory(entry.record.content.category, entry.id) === restricted;
   const raised = stored.filter(({ id, record }) => INBOX_FLAG.test(id) && record.version % 2);
   patient.uncheckedAt = [...new Set(raised.map(({ record }) => record.organization))];
   return stored.filter(({ id }) => !INBOX_FLAG.test(id));
 }
 
 /**
- * Lists the entries without the emergency summary's copy of a listed Patient's name. The last
- * eight bytes of a copy's ID are those of its Patient's, plus one.
- * @param {Patient} patient
+ * Leaves out the emergency summary's copy of a listed Patient's name. The last eight bytes of a
+ * copy's ID are those of its Patient's, plus one.
+ * @param {Listed[]} stored
  */
-export async function wholeRecordOf(patient) {
-  const stored = await storedOf(patient);
+function withoutCopies(stored) {
   /** @param {Listed} entry */
   const numberOf = ({ id }) => BigInt(`0x${id.slice(-16)}`);
   const copies = new Set(stored.map((entry) => BigInt.asUintN(64, numberOf(entry) + 1n)));
   return stored.filter((entry) => !copies.has(numberOf(entry)));
 }
+
+/** Lists each of the person's entries once. @param {Patient} patient */
+export const wholeRecordOf = async (patient) => withoutCopies(await storedOf(patient));
 
 /**
  * Decrypts the labels of `listed` in batches, between which the page can respond.
@@ -93,29 +100,37 @@ const nextTask = () =>
     port2.postMessage(null);
   });
 
+/** Returns `listed` with their labels, newest first. @param {Patient} patient @param {Listed[]} listed */
+export async function withLabels(patient, listed) {
+  const entries = [];
+  for await (const batch of labeled(patient, listed)) entries.push(...batch);
+  return entries.sort(newestFirst);
+}
+
 /**
  * Returns the person's entries with their labels, newest first.
  * @param {Patient} patient @param {(listed: Listed) => boolean} isWanted
  */
-export async function entriesOf(patient, isWanted = () => true) {
-  const entries = [];
-  for await (const batch of labeled(patient, (await storedOf(patient)).filter(isWanted)))
-    entries.push(...batch);
-  return entries.sort(newestFirst);
-}
+export const entriesOf = async (patient, isWanted = () => true) =>
+  withLabels(patient, (await storedOf(patient)).filter(isWanted));
 
 /** @param {Entry} entry */
 const timeOf = ({ label, record }) => Date.parse(label.date) || record.timestamp_ms;
 /** @param {Entry} a @param {Entry} b */
 const newestFirst = (a, b) => timeOf(b) - timeOf(a);
 
-/** Returns the entries that emergency access opens. @param {Patient} patient */
+/**
+ * Returns the `entries` that emergency access opens, and how many others are restricted.
+ * @param {Patient} patient
+ */
 export async function summaryOf(patient) {
   const summary = await emergencySummary(patient.id);
-  return entriesOf(
-    patient,
+  const stored = await storedOf(patient);
+  const onCard = stored.filter(
     ({ id, record }) => patient.ownCategory(record.content.category, id) === summary,
   );
+  const restricted = withoutCopies(stored).filter(({ isRestricted }) => isRestricted).length;
+  return { entries: await withLabels(patient, onCard), restricted };
 }
 
 /**
@@ -126,8 +141,8 @@ export async function keepForOffline(shown) {
   const patient = shown.bareCopy();
   await patient.loadLinks();
   await entriesOf(patient, (each) => each.id.startsWith(patient.id));
-  const summary = await summaryOf(patient);
-  await Promise.allSettled(summary.map((entry) => openEntry(patient, entry)));
+  const { entries } = await summaryOf(patient);
+  await Promise.allSettled(entries.map((entry) => openEntry(patient, entry)));
 }
 
 /**
@@ -157,7 +172,7 @@ async function forgetErased(patient, all) {
 }
 
 /** Keeps a decimal such as 1.10 as written, where the browser can. @type {(...all: any[]) => any} */
-const withDigits = (_, value, context) =>
+export const withDigits = (_, value, context) =>
   typeof value === "number" && context ? Object(JSON).rawJSON(context.source) : value;
 
 /**

@@ -5,7 +5,7 @@ import { Button, Failure, Loaded, download, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
 import { Files, LazyDocument } from "../record/files.js";
 import { authorOf, entriesOf, openEntry } from "./entries.js";
-import { shortNumber } from "./frame.js";
+import { shortNumber } from "./patient.js";
 /** @import {Entry} from "./entries.js" */
 /** @import {Patient} from "./patient.js" */
 
@@ -38,12 +38,16 @@ export function OpenedEntry({ patient, entry }) {
       ? html`<${LazyDocument} file=${{ url: `Binary/${entry.id}` }} ...${{ read, confirm }} />`
       : html`<${Button} kind="link" action=${save}>${t("patient.record.save_file")}<//>`;
   const resource = entry.resource ?? load.data;
+  const mark =
+    entry.isRestricted &&
+    html`<span class="badge no-print">${t("patient.record.restricted")}</span>`;
   if (resource)
-    return html`<${Resource} ...${{ resource, source }} /><${Files}
+    return html`<${Resource} ...${{ resource, source, mark }} /><${Files}
         ...${{ resource, read, confirm }}
       />`;
   return html`<div class="resource">
     <h3>${titleOf(entry.label)}</h3>
+    ${mark}
     <p class="muted">${date(entry.record.timestamp_ms)} · ${source}</p>
     ${entry.error ? html`<${Failure} error=${entry.error} />` : html`<${Loaded} load=${load}>${file}<//>`}
   </div>`;

@@ -7,8 +7,10 @@ import { date, dateTime, t } from "../lib/i18n.js";
 import { partsInWords } from "./consents.js";
 import { dayOf } from "../record/values.js";
 import { entriesOf } from "./entries.js";
-import { partsOf } from "./parts.js";
-import { Note, patientPage } from "./frame.js";
+import { withDrugNames } from "./drug-names.js";
+import { partsOf, withEmptyParts } from "./parts.js";
+import { Note, Notes, patientPage } from "./frame.js";
+/** @import {Entry} from "./entries.js" */
 /** @import {BodyProps} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 
@@ -34,7 +36,7 @@ async function load(patient) {
   const [erasures, placed, entries, hospital] = await Promise.all([
     patient.list("erasures"),
     patient.listAll("holds"),
-    entriesOf(patient),
+    entriesOf(patient).then((entries) => withDrugNames(patient, entries)),
     patient.hospital(),
   ]);
   /** @param {string} id */
@@ -46,12 +48,14 @@ async function load(patient) {
   const hospitals = [hospital, ...patient.governed.map(({ id }) => hospitalOf(id))];
   erasures.sort((a, b) => b.erasure.requested_ms - a.erasure.requested_ms);
   const requests = [...Map.groupBy(erasures, ({ erasure }) => erasure.request).values()];
+  const choices = await partsOf(patient, entries);
   return {
     requests,
     mayAsk: !erasures.some((part) => isWhole(part) && (part.complete || isOpen(part))),
     holds,
     entries,
-    parts: await partsOf(patient, entries),
+    choices,
+    parts: await withEmptyParts(patient, choices),
     hospital: patient.session.nameOf(hospital),
     state: stateOf(requests, holds, hospitals),
   };
@@ -127,13 +131,16 @@ function Request({ request, data, view: { patient, done } }) {
     await session.submit(cancellations);
     await done(t("patient.erase.withdrawn"));
   }
-  const asked = { what: scopeInWords(request, data), date: date(first.requested_ms) };
+  const notes = request
+    .filter(({ erasure }) => erasure.note)
+    .map(({ id, erasure }) => ({ hash: erasure.note, owner: id.slice(0, 32) }));
+  const asked = { what: scopeInWords(patient, request, data), date: date(first.requested_ms) };
   const progress = all ? (complete ? "all" : "some") : "none";
   return html`<section class="notice ${progress === "all" && deleted === all ? "good" : ""}">
     <h2>${isOwn ? t("patient.erase.asked", asked) : t("patient.erase.asked_for_you", asked)}</h2>
     <p>${t(`patient.erase.progress.${progress}`, { deleted, all })}</p>
     ${[...new Set(remaining)].map((text) => html`<p>${text}</p>`)}
-    ${request.map(({ id, erasure }) => html`<${Note} key=${id} patient=${patient} owner=${id.slice(0, 32)} hash=${erasure.note} />`)}
+    <${Notes} patient=${patient} notes=${notes} />
     ${
       all > 0 &&
       html`<${Table}
@@ -157,12 +164,12 @@ function confirmationsOf(parts) {
   });
 }
 
-/** @param {any[]} request @param {Awaited<ReturnType<typeof load>>} data */
-function scopeInWords(request, { entries, parts }) {
-  const wide = request.map(({ erasure }) => erasure).filter(({ records }) => !records.length);
-  if (wide.length) {
-    const { category } = wide.find((each) => parts.has(each.category)) ?? wide[0];
-    return partsInWords(category ? [category] : [], parts);
+/** @param {Patient} patient @param {any[]} request @param {Awaited<ReturnType<typeof load>>} data */
+function scopeInWords(patient, request, { entries, parts }) {
+  const wide = request.find(({ erasure }) => !erasure.records.length);
+  if (wide) {
+    const { category } = wide.erasure;
+    return partsInWords(category ? [patient.ownCategory(category, wide.id)] : [], parts);
   }
   const records = new Set(request.flatMap(({ erasure }) => erasure.records));
   const label = records.size === 1 && entries.find(({ id }) => records.has(id))?.label;
@@ -172,36 +179,52 @@ function scopeInWords(request, { entries, parts }) {
 }
 
 /** @param {BodyProps<typeof load>} props */
-function RequestForm({ data: { entries, parts }, view: { patient, done } }) {
+function RequestForm({ data: { entries, choices }, view: { patient, done } }) {
   const [extent, setExtent] = useState("all");
   const [count, setCount] = useState(1);
+  const [picked, setPicked] = useState(/** @type {Record<string, string>} */ ({}));
+  /** @param {Entry} entry @returns {[string, string]} */
+  const optionOf = ({ id, label, record }) => [
+    id,
+    `${titleOf(label)}, ${dayOf(label.date) || date(record.timestamp_ms)}`,
+  ];
   /** @type {Record<string, string[][]>} */
-  const options = {
-    record: entries.map(({ id, label, record }) => [
-      id,
-      `${titleOf(label)}, ${dayOf(label.date) || date(record.timestamp_ms)}`,
-    ]),
-    category: [...parts],
-  };
+  const options = { record: entries.map(optionOf), category: [...choices] };
   const fields = Array.from({ length: extent === "record" ? count : 1 }, (_, at) => extent + at);
-  /** @param {Record<string, string>} values */
-  async function request(values) {
-    const chosen = [...new Set(fields.map((name) => values[name]).filter(Boolean))].sort();
-    await patient.session.submit([
-      {
-        type: "erasure.request",
-        erasure: await patient.session.newId(patient.id),
-        category: extent === "category" ? chosen[0] : undefined,
-        records: extent === "record" ? chosen : [],
-      },
-    ]);
+  const chosen = new Set(fields.map((name) => picked[name]).filter(Boolean));
+  /** @param {Entry} entry */
+  const isChosen = ({ id, record }) =>
+    chosen.has(id) || chosen.has(patient.ownCategory(record.content.category, id));
+  const going = new Set(entries.filter(isChosen).map(({ id }) => id));
+  const nameless = entries.filter(({ id, drug }) => drug && going.has(drug) && !going.has(id));
+
+  /** The fields start empty again. @param {any} event */
+  function chooseExtent(event) {
+    setExtent(event.target.value);
+    setPicked({});
+  }
+
+  /** @param {Record<string, string>} values @param {FormData} all */
+  async function request(values, all) {
+    const submitted = fields.map((name) => values[name]).filter(Boolean);
+    const category = extent === "category" ? submitted[0] : undefined;
+    const records = extent === "record" ? submitted : [];
+    const named = [...new Set([...records, ...all.getAll("nameless")])].sort();
+    /** @type {{category?: string, records: unknown[]}[]} */
+    const scopes = extent === "record" ? [] : [{ category, records: [] }];
+    while (named.length) scopes.push({ records: named.splice(0, ENTRIES_MAX) });
+    const actions = scopes.map(async (scope) => {
+      const erasure = await patient.session.newId(patient.id);
+      return { type: "erasure.request", erasure, ...scope };
+    });
+    await patient.session.submit(await Promise.all(actions));
     await done(t("patient.erase.done"));
   }
   return html`<section class="card no-print">
     <h2>${t("patient.erase.heading")}</h2>
     <p><a href=${href("patient/record")}>${t("patient.erase.copy")}</a></p>
     <${Form} submit=${t("patient.erase.submit")} kind="danger" action=${request}>
-      <div onChange=${(/** @type {any} */ event) => setExtent(event.target.value)}>
+      <div onChange=${chooseExtent}>
         <${Choices}
           legend=${t("patient.erase.what")}
           name="extent"
@@ -217,11 +240,13 @@ function RequestForm({ data: { entries, parts }, view: { patient, done } }) {
               label=${t(`patient.erase.which.${extent}`)}
               name=${name}
               required=${at === 0}
+              onChange=${(/** @type {any} */ { target }) => setPicked((all) => ({ ...all, [name]: target.value }))}
               options=${[["", t("patient.choose")], ...options[extent]]}
             />`,
         )
       }
       ${extent === "record" && count < ENTRIES_MAX && html`<p><button type="button" class="secondary" onClick=${() => setCount(count + 1)}>${t("patient.erase.another")}</button></p>`}
+      ${nameless.length > 0 && html`<${Choices} several key=${nameless.map(({ id }) => id).join()} name="nameless" legend=${t("patient.erase.nameless")} options=${nameless.map(optionOf)} />`}
       <${Choice} name="sure" required label=${t("patient.erase.sure")} />
     <//>
   </section>`;

@@ -5,7 +5,7 @@ import { useAlerts } from "../lib/events.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Field, Loaded, Page, html, tab, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
-import { entriesModule, linksModule, patientsOf } from "./patient.js";
+import { entriesModule, linksModule, patientsOf, shortNumber } from "./patient.js";
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -103,12 +103,6 @@ function keepOnce(patient) {
   }, KEEP_AFTER_MS);
 }
 
-/**
- * Returns a short number that identifies a person, because the ledger stores no names.
- * @param {string} id
- */
-export const shortNumber = (id) => id.slice(0, 6).toUpperCase();
-
 /** @param {{patients: Patient[], patient?: Patient, actFor: (id: string) => void}} props */
 function Acting({ patients, patient, actFor }) {
   /** @param {Patient} patient */
@@ -168,16 +162,40 @@ export function Reveal({ label, kind = "secondary", form, children }) {
   </div>`;
 }
 
+/** @typedef {{hash: string, owner?: string}} Sealed */
+
+/** Returns a note's text, or why it does not open. @param {Patient} patient @param {Sealed} note */
+async function contentOf(patient, { hash, owner }) {
+  try {
+    return { text: await patient.note(hash, owner), isQuote: true };
+  } catch (error) {
+    const code = error instanceof Problem ? error.code : "";
+    // Both errors are expected for a proxy and after a key change.
+    if (["key.not_sealed_to_us", "sealing.does_not_open"].includes(code))
+      return { text: t("patient.note.locked"), isQuote: false };
+    if (code === "attachment.erased") return { text: t("patient.note.gone"), isQuote: false };
+    throw error;
+  }
+}
+
+/**
+ * Shows the texts of notes. One that was written for each of the person's IDs is shown once.
+ * @param {{patient: Patient, notes: Sealed[]}} props
+ */
+export function Notes({ patient, notes }) {
+  const load = useLoad(async () => {
+    const contents = await Promise.all(notes.map((note) => contentOf(patient, note)));
+    return [...new Map(contents.map(({ text, isQuote }) => [text, isQuote]))];
+  }, [notes.map(({ hash }) => hash).join()]);
+  const shown = load.data?.map(([text, isQuote]) =>
+    isQuote ? html`<blockquote>${text}</blockquote>` : html`<p class="muted">${text}</p>`,
+  );
+  return notes.length > 0 && html`<${Loaded} load=${load}>${shown}<//>`;
+}
+
 /**
  * Shows the text of a note, if there is one.
  * @param {{patient: Patient, hash: string | null, owner?: string}} props
  */
-export function Note({ patient, hash, owner }) {
-  const load = useLoad(async () => hash && patient.note(hash, owner), [hash]);
-  const code = load.error instanceof Problem ? load.error.code : "";
-  // Both errors are expected for a proxy and after a key change.
-  if (["key.not_sealed_to_us", "sealing.does_not_open"].includes(code))
-    return html`<p class="muted">${t("patient.note.locked")}</p>`;
-  if (code === "attachment.erased") return html`<p class="muted">${t("patient.note.gone")}</p>`;
-  return hash && html`<${Loaded} load=${load}><blockquote>${load.data}</blockquote><//>`;
-}
+export const Note = ({ patient, hash, owner }) =>
+  hash && html`<${Notes} patient=${patient} notes=${[{ hash, owner }]} />`;

@@ -84,46 +84,50 @@ function Body({
   view,
 }) {
   const { patient } = view;
-  return html`
-    ${changes.map((each) => html`<${notices?.ChangeNotice} key=${each.id} view=${view} ...${each} />`)}
-    ${emergencies.map(({ id, emergency, owner }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency, owner }} />`)}
-    ${requests.map((asked) => html`<${Request} key=${asked.id} ...${{ view, asked }} />`)}
-    ${plans.map(
-      ({ plan }) =>
-        html`<section class="notice">
-          <h2>${t("patient.home.plan", { who: patient.session.nameOf(plan.organization) })}</h2>
+  return html`<div class="home">
+    <div class="waiting">
+      ${changes.map((each) => html`<${notices?.ChangeNotice} key=${each.id} view=${view} ...${each} />`)}
+      ${emergencies.map((listed) => html`<${EmergencyNotice} key=${listed.id} patient=${patient} ...${listed} />`)}
+      ${requests.map((asked) => html`<${Request} key=${asked.id} ...${{ view, asked }} />`)}
+      ${plans.map(
+        ({ plan }) =>
+          html`<section class="notice">
+            <h2>${t("patient.home.plan", { who: patient.session.nameOf(plan.organization) })}</h2>
+            <div class="actions">
+              <a class="button" href=${href("patient/plan")}>${t("patient.home.read_plan")}</a>
+            </div>
+          </section>`,
+      )}
+      ${reminder && html`<${reminder.SheetReminder} />`}
+    </div>
+    <div>
+      ${patient.may("read") && html`<${Overview} patient=${patient} />`}
+      ${
+        latest.length > 0 &&
+        html`<section class="card">
+          <h2>${t("patient.home.latest")}</h2>
+          <ul class="list">
+            ${latest.map(({ access, reader, logged_ms }) => html`<li>${readerInWords(reader, names[reader.name])}, ${dateTime(logged_ms)}${access.basis === "discovery" && `: ${t("patient.home.found")}`}</li>`)}
+          </ul>
           <div class="actions">
-            <a class="button" href=${href("patient/plan")}>${t("patient.home.read_plan")}</a>
+            <a class="button secondary" href=${href("patient/accesses")}
+              >${t("patient.home.all_accesses")}</a
+            >
           </div>
-        </section>`,
-    )}
-    ${reminder && html`<${reminder.SheetReminder} />`}
-    ${patient.may("read") && html`<${Overview} patient=${patient} />`}
-    ${
-      latest.length > 0 &&
-      html`<section class="card">
-        <h2>${t("patient.home.latest")}</h2>
-        <ul class="list">
-          ${latest.map(({ access, reader, logged_ms }) => html`<li>${readerInWords(reader, names[reader.name])}, ${dateTime(logged_ms)}${access.basis === "discovery" && `: ${t("patient.home.found")}`}</li>`)}
-        </ul>
-        <div class="actions">
-          <a class="button secondary" href=${href("patient/accesses")}
-            >${t("patient.home.all_accesses")}</a
-          >
-        </div>
-      </section>`
-    }
-  `;
+        </section>`
+      }
+    </div>
+  </div>`;
 }
 
 /**
- * Shows the record's summary. Reading as a proxy is logged as an access, so that waits for a click.
+ * Shows the record's tiles. Reading as a proxy is logged as an access, so that waits for a click.
  * @param {{patient: Patient}} props
  */
 function Overview({ patient }) {
   const [isWanted, want] = useState(!patient.appointment);
   const load = useLoad(
-    async () => isWanted && (await import("./opened.js").catch(unreachable)).homeSummary(patient),
+    async () => isWanted && (await import("./tiles.js").catch(unreachable)).homeTiles(patient),
     [isWanted],
   );
   if (isWanted) return html`<${Loaded} load=${load}>${load.data}<//>`;
@@ -148,7 +152,7 @@ function Request({ view, asked }) {
       ${t("patient.home.wants", { count: categories.length, purposes: purposesInWords(purposes), date: date(requested_ms) })}
     </p>
     <${Note} patient=${patient} hash=${note} owner=${asked.owner} />
-    ${asked.held.length > 0 && html`<${LazyHeld} patient=${patient} held=${asked.held} />`}
+    ${asked.held.length > 0 && html`<${LazyHeld} patient=${patient} held=${asked.held} isAsked />`}
     ${
       patient.may("consent") &&
       html`<${Reveal}

@@ -13,6 +13,7 @@ import { dateTime, loadPart, t } from "../lib/i18n.js";
  * @property {string} status Becomes `unavailable` if one of the ID's lists cannot be loaded.
  * @property {number | null} others_ms
  * @property {boolean} may_revoke
+ * @property {boolean} is_retired
  * @property {{own: string, linked: string}[]} categories
  */
 

@@ -1,23 +1,19 @@
 /** Decrypts a patient's record step by step, for each page that shows it. */
 
 import { createContext } from "preact";
-import { useContext, useEffect, useState } from "preact/hooks";
-import { GROUPS, titleOf } from "../lib/fhir.js";
-import { href, html } from "../lib/ui.js";
-import { t } from "../lib/i18n.js";
-import { Results } from "../record/results.js";
-import { Summary, itemOf } from "../record/summary.js";
-import { authorOf, emergencySummary, labeled, openEntry, wholeRecordOf } from "./entries.js";
+import { useContext, useEffect, useMemo, useState } from "preact/hooks";
+import { titleOf } from "../lib/fhir.js";
+import { html } from "../lib/ui.js";
+import { itemOf } from "../record/summary.js";
+import { authorOf, emergencySummary, labeled, openEntry } from "./entries.js";
 import { OpenedEntry } from "./entry.js";
 /** @import {Listed} from "../lib/records.js" */
 /** @import {Item, ViewProps} from "../record/summary.js" */
 /** @import {Entry} from "./entries.js" */
 /** @import {Patient} from "./patient.js" */
 
-const ON_HOME = [...GROUPS.allergies, ...GROUPS.medicines, "Observation", "Specimen", "Patient"];
 /** These can be very large. Unless the list included them, they are fetched when they are shown. */
 const FILES = ["", "Binary", "DocumentReference", "Media"];
-const RESULTS_ON_HOME = 5;
 const PROGRESS_MS = 300;
 const Owner = createContext(/** @type {Patient | null} */ (null));
 
@@ -34,7 +30,8 @@ async function opened(patient, entry, kinds) {
       (error) => (entry.error = error),
     );
   const item = itemOf(id, authorOf(patient, entry), record.timestamp_ms, entry.resource, label);
-  return { ...item, entry, error: entry.error, title: entry.resource ? "" : titleOf(label) };
+  const title = entry.resource ? "" : titleOf(label);
+  return { ...item, entry, error: entry.error, title, isRetired: patient.isRetired(id) };
 }
 
 /**
@@ -82,21 +79,8 @@ export function Opened({ patient, listed, kinds, show }) {
     return (await openEntry(patient, entry)).resource;
   }
   const uncheckedAt = patient.uncheckedAt.map((member) => patient.session.nameOf(member));
+  const erased = useMemo(() => new Set(patient.erased.map(({ id }) => id)), [patient.erased]);
   return html`<${Owner.Provider} value=${patient}
-    >${show({ ...state, Entry: OwnEntry, read, whose: patient.id, uncheckedAt })}<//
+    >${show({ ...state, Entry: OwnEntry, read, whose: patient.id, uncheckedAt, erased })}<//
   >`;
-}
-
-/** Returns the summary for the home page, once the record is listed. @param {Patient} patient */
-export async function homeSummary(patient) {
-  const listed = await wholeRecordOf(patient);
-  /** @param {ViewProps} props */
-  const show = (props) =>
-    html`<${Summary} ...${props}>
-      <${Results} ...${props} heading=${t("record.latest")} most=${RESULTS_ON_HOME} />
-      <div class="actions">
-        <a class="button secondary" href=${href("patient/record")}>${t("record.open")}</a>
-      </div>
-    <//>`;
-  return listed.length > 0 && html`<${Opened} ...${{ patient, listed, show }} kinds=${ON_HOME} />`;
 }

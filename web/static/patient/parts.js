@@ -1,7 +1,7 @@
 /** Names the parts of a patient's record. */
 
 import { grouped } from "../lib/fhir.js";
-import { listed, t } from "../lib/i18n.js";
+import { date, listed, t } from "../lib/i18n.js";
 import { authorOf, emergencySummary, restrictedCategory } from "./entries.js";
 /** @import {Entry} from "./entries.js" */
 /** @import {Patient} from "./patient.js" */
@@ -30,6 +30,26 @@ export async function partsOf(patient, entries) {
   if (parts.has(restricted)) parts.set(restricted, t("patient.parts.restricted"));
   parts.delete(summary);
   return distinct(parts).set(summary, t("patient.parts.summary"));
+}
+
+/**
+ * Adds names for the categories that are empty, which a request or a permission can still name.
+ * What an erased one was about is erased too, so it is named by who wrote it and when.
+ * @param {Patient} patient @param {Map<string, string>} parts
+ */
+export async function withEmptyParts(patient, parts) {
+  const written = patient.erased.filter(({ record }) => record.content);
+  const erased = Map.groupBy(written, ({ id, record }) =>
+    patient.ownCategory(record.content.category, id),
+  );
+  const names = new Map();
+  for (const [category, inside] of erased) {
+    const authors = listed([...new Set(inside.map((entry) => authorOf(patient, entry)))]);
+    const lastMs = inside.reduce((ms, { record }) => Math.max(ms, record.timestamp_ms), 0);
+    names.set(category, t("patient.parts.erased", { authors, date: date(lastMs) }));
+  }
+  names.set(await restrictedCategory(patient.id), t("patient.parts.restricted"));
+  return new Map([...names, ...parts]);
 }
 
 /** Adds stable numbers to categories that have the same name. @param {Map<string, string>} parts */

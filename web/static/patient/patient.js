@@ -2,11 +2,12 @@
 
 import { hex, utf8 } from "../lib/bytes.js";
 import { hmac } from "../lib/crypto.js";
-import { loadPart } from "../lib/i18n.js";
+import { loadPart, t } from "../lib/i18n.js";
 import { isUnreachable } from "../lib/node.js";
 import { Problem, unreachable } from "../lib/problems.js";
 /** @import {Action} from "../lib/actions.js" */
 /** @import {Link} from "./links.js" */
+/** @import {Listed} from "../lib/records.js" */
 /** @import {Session} from "../lib/session.js" */
 
 /** @typedef {"read" | "consent" | "care" | "erasure"} Permission */
@@ -16,11 +17,21 @@ export const notesModule = () => import("../lib/notes.js").catch(unreachable);
 export const linksModule = () => import("./links.js").catch(unreachable);
 export const entriesModule = () => import("./entries.js").catch(unreachable);
 
+/**
+ * Returns a short number that identifies a person, because the ledger stores no names.
+ * @param {string} id
+ */
+export const shortNumber = (id) => id.slice(0, 6).toUpperCase();
+
 export class Patient {
   /** The person's other IDs, or null if they are unknown. @type {Link[] | null} */
   links = null;
   /** The hospitals whose inbox has a message about the person. @type {string[]} */
   uncheckedAt = [];
+  /** The entries that were erased, once the record has been listed. @type {Listed[]} */
+  erased = [];
+  /** Whether this ID was merged into another one. */
+  #isRetired = false;
 
   /** @param {Session} session @param {string} id @param {any} appointment Set for a proxy. */
   constructor(session, id, appointment = null) {
@@ -64,7 +75,9 @@ export class Patient {
   async loadLinks() {
     const offline = !this.appointment;
     try {
-      this.links = (await this.session.get(`/v1/patients/${this.id}/identity`, { offline })).linked;
+      const identity = await this.session.get(`/v1/patients/${this.id}/identity`, { offline });
+      this.links = identity.linked;
+      this.#isRetired = identity.is_retired;
     } catch (error) {
       if (!offline || !isUnreachable(error)) throw error;
     }
@@ -89,6 +102,11 @@ export class Patient {
   /** Returns the link to the ID that `id` starts with, if any. @param {string} id */
   linkOf(id) {
     return this.links?.find((link) => id.startsWith(link.id));
+  }
+
+  /** Returns whether the ID that `id` starts with was merged into another. @param {string} id */
+  isRetired(id) {
+    return id.startsWith(this.id) ? this.#isRetired : Boolean(this.linkOf(id)?.is_retired);
   }
 
   /**
@@ -197,6 +215,24 @@ export class Patient {
       await this.note(hash, owner).catch(() => undefined),
     ]);
     return Object.fromEntries(await Promise.all(opened));
+  }
+
+  /**
+   * Returns a function that names a trusted person by ID, and returns "" for the patient's own IDs.
+   * @param {(string | undefined)[]} signers The IDs that it will be called with.
+   */
+  async signerNames(signers) {
+    /** @param {string | undefined} id @returns {id is string} */
+    const isProxy = (id) => id !== undefined && id !== this.id && !this.linkOf(id);
+    // Only the patient can read what they call their trusted people.
+    const proxies = !this.appointment && signers.some(isProxy) ? await this.listAll("proxies") : [];
+    const names = await this.names(proxies.map((reader) => ({ reader, owner: reader.owner })));
+    return (/** @type {string | undefined} */ id) => {
+      if (!isProxy(id)) return "";
+      const name = proxies.map((proxy) => proxy.id === id && names[proxy.name]).find(Boolean);
+      if (name) return t("patient.readers.named_proxy", { name });
+      return t("patient.readers.numbered_proxy", { number: shortNumber(id) });
+    };
   }
 
   /**

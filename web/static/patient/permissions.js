@@ -5,14 +5,15 @@ import { Button, Details, Field, Form, Loaded, href, html, useLoad } from "../li
 import { date, dateTime, listed, t } from "../lib/i18n.js";
 import {
   inForce,
-  loadParts,
+  loadPartNames,
   partsInWords,
   readerInWords,
   revocations,
   untilInWords,
 } from "./consents.js";
-import { sentenceOf, withReaders } from "./decisions.js";
-import { Reveal, patientPage, shortNumber } from "./frame.js";
+import { sentenceOf, withReaders, withoutRepeats } from "./decisions.js";
+import { Reveal, patientPage } from "./frame.js";
+import { shortNumber } from "./patient.js";
 import { PermitForm, memberOptions } from "./permit-form.js";
 import { ProxyName } from "./proxy-name.js";
 /** @import {BodyProps, View} from "./frame.js" */
@@ -49,7 +50,7 @@ async function load(patient) {
     blocks: inForce(consents, "deny"),
     ended: consents.filter(({ status }) => ["ended", "erased"].includes(status)),
     proxies: proxies.map((proxy) => ({ ...proxy, called: names[proxy.name] })),
-    parts: namesParts ? await loadParts(patient) : new Map(),
+    parts: namesParts ? await loadPartNames(patient) : new Map(),
   };
 }
 
@@ -116,7 +117,7 @@ function Decision({ consents, permissions, parts, view: { patient, done } }) {
     return winner ? `${text} ${sentenceOf(winner, parts)}` : text;
   });
   const kind = grantee.is_app && effect === "permit" ? "app" : effect;
-  const sentences = new Set(consents.map((listed) => sentenceOf(listed, parts)));
+  const sentences = new Set(withoutRepeats(consents).map((listed) => sentenceOf(listed, parts)));
   const ours = consents.filter(patient.mayRevoke);
   async function end() {
     await patient.session.submit(revocations(ours));
@@ -192,7 +193,7 @@ function BlockForm({ view: { patient, done }, permissions, close }) {
 /** @param {{id: string, appointment: any, called?: string}} proxy @param {Map<string, string>} parts */
 const proxyInWords = ({ id, appointment, called }, parts) =>
   t("patient.proxies.sentence", {
-    who: called ?? t("patient.proxies.unnamed", { number: shortNumber(id) }),
+    who: called ?? t("patient.readers.numbered_proxy", { number: shortNumber(id) }),
     date: date(appointment.valid_from_ms),
     permissions: listed(
       appointment.permissions.map((/** @type {string} */ each) =>

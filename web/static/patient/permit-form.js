@@ -4,8 +4,9 @@ import { useState } from "preact/hooks";
 import { Problem } from "../lib/problems.js";
 import { Choices, Field, Form, Loaded, html, useLoad } from "../lib/ui.js";
 import { date, loadPart, t } from "../lib/i18n.js";
-import { answerRequest } from "./answer.js";
-import { DAY_MS, loadParts, purposesInWords, untilInWords } from "./consents.js";
+import { answerRequest, replacePermissions } from "./answer.js";
+import { DAY_MS, heldBy, loadParts, purposesInWords, untilInWords } from "./consents.js";
+import { Held } from "./decisions.js";
 import { entriesModule } from "./patient.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {View} from "./frame.js" */
@@ -35,10 +36,12 @@ export const RestrictedBox = () =>
   />`;
 
 /**
- * The form that grants a consent. With `asked`, it answers that access request.
- * @param {{view: View, close: () => void, asked?: {id: string, request: any}}} props
+ * The form that grants a consent, which replaces the grantee's among `permissions`. With `asked`,
+ * it answers that access request.
+ * @param {{view: View, close: () => void, asked?: {id: string, request: any},
+ *   permissions?: any[]}} props
  */
-export function PermitForm({ view: { patient, done }, close, asked }) {
+export function PermitForm({ view: { patient, done }, close, asked, permissions = [] }) {
   const { session } = patient;
   const {
     organization,
@@ -47,6 +50,7 @@ export function PermitForm({ view: { patient, done }, close, asked }) {
     valid_until_ms: askedMs = null,
   } = asked?.request ?? {};
   const [isLimited, setLimited] = useState(categories.length > 0);
+  const [held, setHeld] = useState(/** @type {any[]} */ ([]));
   const periods = ["30", "365"].map((days) => [days, t(`patient.permit.days.${days}`)]);
   if (askedMs) periods.unshift(["asked", t("patient.permit.as_asked", { date: date(askedMs) })]);
 
@@ -72,9 +76,9 @@ export function PermitForm({ view: { patient, done }, close, asked }) {
     const grants = await Promise.all(
       scopes.map((categories) => patient.grant("permit", grantee, { ...terms, categories })),
     );
-    let warning = "";
-    if (asked) warning = await answerRequest(patient, asked, grants);
-    else await session.submit(grants);
+    const warning = asked
+      ? await answerRequest(patient, asked, grants)
+      : await replacePermissions(patient, scopeOf(all), grants);
     close();
     await done(
       t("patient.permit.done", {
@@ -84,33 +88,48 @@ export function PermitForm({ view: { patient, done }, close, asked }) {
     );
   }
 
-  return html`<${Form} submit=${t("patient.permit.submit")} action=${permit} cancel=${close}>
-    ${!asked && html`<${Field} label=${t("patient.permit.who")} name="grantee" required options=${memberOptions(session)} />`}
-    <div onChange=${(/** @type {any} */ event) => setLimited(event.target.value === "some")}>
+  /** @param {any} event */
+  const noteHeld = (event) =>
+    setHeld(heldBy(permissions, scopeOf(new FormData(event.target.form))));
+
+  return html`<div onChange=${noteHeld}>
+    <${Form} submit=${t("patient.permit.submit")} action=${permit} cancel=${close}>
+      ${!asked && html`<${Field} label=${t("patient.permit.who")} name="grantee" required options=${memberOptions(session)} />`}
+      <div onChange=${(/** @type {any} */ event) => setLimited(event.target.value === "some")}>
+        <${Choices}
+          legend=${t("patient.permit.what")}
+          name="extent"
+          chosen=${[categories.length ? "some" : "all"]}
+          options=${["all", "some"].map((each) => [each, t(`patient.permit.${each}`)])}
+        />
+      </div>
+      ${isLimited && html`<${PartChoices} patient=${patient} asked=${categories} />`}
+      ${!patient.lacksRestricted && html`<${RestrictedBox} />`}
       <${Choices}
-        legend=${t("patient.permit.what")}
-        name="extent"
-        chosen=${[categories.length ? "some" : "all"]}
-        options=${["all", "some"].map((each) => [each, t(`patient.permit.${each}`)])}
+        several
+        legend=${t("patient.permit.why")}
+        name="purposes"
+        chosen=${asked ? purposes : ["TREAT"]}
+        options=${purposes.map((/** @type {string} */ each) => [each, t("patient.permit.for", { purpose: purposesInWords([each]) })])}
       />
-    </div>
-    ${isLimited && html`<${PartChoices} patient=${patient} asked=${categories} />`}
-    ${!patient.lacksRestricted && html`<${RestrictedBox} />`}
-    <${Choices}
-      several
-      legend=${t("patient.permit.why")}
-      name="purposes"
-      chosen=${asked ? purposes : ["TREAT"]}
-      options=${purposes.map((/** @type {string} */ each) => [each, t("patient.permit.for", { purpose: purposesInWords([each]) })])}
-    />
-    <${Choices}
-      legend=${t("patient.permit.period")}
-      name="period"
-      chosen=${[periods[0][0]]}
-      options=${[...periods, ["open", t("patient.permit.open")]]}
-    />
-  <//>`;
+      <${Choices}
+        legend=${t("patient.permit.period")}
+        name="period"
+        chosen=${[periods[0][0]]}
+        options=${[...periods, ["open", t("patient.permit.open")]]}
+      />
+      <div role="status">
+        ${held.length > 0 && html`<div class="notice warning"><${Held} ...${{ patient, held }} /></div>`}
+      </div>
+    <//>
+  </div>`;
 }
+
+/** Returns whom the form permits, and for what. @param {FormData} all */
+const scopeOf = (all) => ({
+  organization: String(all.get("grantee")),
+  purposes: all.getAll("purposes").map(String),
+});
 
 /** @param {{patient: Patient, asked: string[]}} props */
 function PartChoices({ patient, asked }) {

@@ -35,10 +35,12 @@ async function load(patient) {
     ({ label, record }) => label.kind === "CarePlan" && record.version > 1,
   );
   const carried = await Promise.all(later.map((entry) => citationOf(patient, entry)));
+  const signerName = await patient.signerNames(plans.map(({ plan }) => plan.mandate?.proxy));
   return plans
     .sort((a, b) => b.plan.proposed_ms - a.plan.proposed_ms)
     .map((each) => ({
       ...each,
+      proxy: signerName(each.plan.mandate?.proxy),
       entry:
         entries.find(({ reference }) => reference === each.plan.document) ??
         later.find(
@@ -57,8 +59,8 @@ async function citationOf(patient, entry) {
   return ledgerPart(resource, "document")?.valueString;
 }
 
-/** @param {{id: string, plan: any, entry?: Entry, owner?: string, view: View}} props */
-function Plan({ id, plan, entry, owner, view: { patient, done } }) {
+/** @param {{id: string, plan: any, entry?: Entry, owner?: string, proxy: string, view: View}} props */
+function Plan({ id, plan, entry, owner, proxy, view: { patient, done } }) {
   const who = patient.session.nameOf(plan.organization);
   /** @param {string} answer */
   async function respond(answer, noteText = "", close = () => {}) {
@@ -89,7 +91,7 @@ function Plan({ id, plan, entry, owner, view: { patient, done } }) {
       ${t(`patient.plan.${plan.version > 1 ? "revised" : "proposed"}`, { who, date: date(plan.proposed_ms) })}
     </h2>
     ${entry ? html`<${OpenedEntry} key=${plan.answer} ...${{ patient, entry }} />` : html`<p>${t("patient.plan.unreadable", { who })}</p>`}
-    ${plan.answer && html`<p><strong>${t(`patient.plan.answers.${plan.answer}`, { date: date(plan.answered_ms) })}</strong></p>`}
+    ${plan.answer && html`<p><strong>${t(`patient.plan.${proxy ? "answers_by" : "answers"}.${plan.answer}`, { who: proxy, date: date(plan.answered_ms) })}</strong></p>`}
     <${Note} patient=${patient} hash=${plan.note} owner=${owner} />
     ${
       patient.may("care") &&

@@ -1,15 +1,15 @@
 /** Lists the accesses by the organization's staff and highlights unusual ones. */
 
-import { patientOf, shortId } from "../lib/cases.js";
+import { shortId, staffInWords } from "../lib/cases.js";
 import { Details, Field, Form, Page, Table, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, number, t } from "../lib/i18n.js";
 import { DAY_MS, ShowMore, extentOf } from "./parts.js";
-import { idInUse } from "./people.js";
+import { People } from "./people.js";
 import { Transfers } from "./transfers.js";
 import { NIGHT, SERIES, countPatients, unusualFirst } from "./unusual.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
-/** @import {Access, Listed} from "./unusual.js" */
+/** @import {Access} from "./unusual.js" */
 
 /** @typedef {{from: string, until: string, actor?: string}} Filter Both dates are inclusive. */
 /** @typedef {Awaited<ReturnType<typeof loadAccesses>>} Found */
@@ -74,7 +74,7 @@ export default function Accesses({ session, query }) {
         <//>
       </div>
       ${query.actor && html`<p>${t("privacy.accesses.one_person")} <a href=${href("privacy/accesses", period)}>${t("privacy.accesses.everybody")}</a></p>`}
-      ${accesses.length > 0 && html`<${List} accesses=${accesses} /><${Totals} accesses=${accesses} period=${period} />`}
+      ${accesses.length > 0 && html`<${List} ...${{ session, accesses }} /><${Totals} accesses=${accesses} period=${period} />`}
       ${transfers.length > 0 && html`<${Transfers} ...${{ session, transfers, names }} reload=${load.reload} />`}
       ${changes.length > 0 && html`<${Changes} listed=${changes} />`}
     `}
@@ -116,7 +116,7 @@ async function loadAccesses(session, { from, until, actor }, startMs) {
     query.set("after", page.next);
   } while (page.next && listed.length < LOADED_MAX);
   return {
-    accesses: unusualFirst(listed, await idsInUse(session, listed)),
+    accesses: unusualFirst(listed),
     changes,
     transfers,
     names: new Map(listed.map(({ name, logged }) => [logged.access.actor, name])),
@@ -124,35 +124,17 @@ async function loadAccesses(session, { from, until, actor }, startMs) {
   };
 }
 
-/**
- * Returns the ID in use for each ID in `listed` that this organization has merged away, so that one
- * person does not count as two. Asking the node about every patient could take thousands of requests.
- * @param {Session} session @param {Listed[]} listed
- */
-async function idsInUse(session, listed) {
-  const read = new Set(listed.map(({ logged }) => patientOf(logged.id)));
-  const changes = await session.list("/v1/gateway/identity-changes?limit=200");
-  const merges = changes.filter(({ change }) => change.kind === "merge");
-  const inMerges = new Set(merges.flatMap(({ change }) => change.patients));
-  /** @type {Map<string, string>} */
-  const inUse = new Map();
-  for (const patient of [...read].filter((id) => inMerges.has(id)))
-    inUse.set(patient, await idInUse(session, patient));
-  return inUse;
-}
-
 /** @param {Access[]} accesses */
 const unusual = (accesses) => accesses.filter(({ flags }) => flags.length).length;
 
 /** @param {Access} access */
-const readerOf = ({ name, logged }) =>
-  name ?? `${t(`kinds.${logged.reader.kind}`)} ${shortId(logged.access.actor)}`;
+const readerOf = ({ name, logged }) => staffInWords(logged.access.actor, name, logged.reader.kind);
 
 /** @param {string[]} names */
 const columns = (...names) => names.map((name) => t(`privacy.columns.${name}`));
 
-/** @param {{accesses: Access[]}} props */
-const List = ({ accesses }) => html`
+/** @param {{session: Session, accesses: Access[]}} props */
+const List = ({ session, accesses }) => html`
   <h2>${t("privacy.accesses.unusual_first")}</h2>
   <p class="muted">${t("privacy.accesses.what_is_one")}</p>
   <${Details} summary=${t("privacy.accesses.what_is_unusual")}>
@@ -166,22 +148,22 @@ const List = ({ accesses }) => html`
     </dl>
   <//>
   <${ShowMore} items=${accesses}>
-    ${(/** @type {Access[]} */ shown) => html`<${Table} titles=${columns("who", "what", "purpose", "unusual")} rows=${shown.map(rowOf)} />`}
+    ${(/** @type {Access[]} */ shown) => html`<${Table} titles=${columns("who", "what", "purpose", "unusual")} rows=${shown.map((look) => rowOf(session, look))} />`}
   <//>
 `;
 
-/** @param {Access} each */
-function rowOf(each) {
+/** @param {Session} session @param {Access} each */
+function rowOf(session, each) {
   const { access } = each.logged;
-  const entries = each.reads.map(({ logged }) => logged.access);
-  const bases = new Set(entries.map(({ basis }) => t(`privacy.bases.${basis}`)));
+  const reads = each.reads.map(({ logged }) => logged);
+  const bases = new Set(reads.map((read) => t(`privacy.bases.${read.access.basis}`)));
   return [
     html`${readerOf(each)}
       <div class="muted">${date(each.atMs, { dateStyle: "medium", timeStyle: "short" })}</div>`,
-    html`${extentOf(...entries)}<${Details}
-        summary=${t("cases.patient", { id: shortId(each.patient) })}
+    html`${extentOf(reads)}<${Details} summary=${t("cases.patient", { id: shortId(each.patient) })}
         ><code>${each.patient}</code><//
-      >`,
+      >
+      ${each.flags.length > 0 && html`<${People} key=${each.logged.id} session=${session} patients=${[each.patient]} isDue=${false} />`}`,
     html`${t(`privacy.purposes.${access.purpose}`)}
       <div class="muted">${[...bases].join(" · ")}</div>`,
     each.flags.length
@@ -197,7 +179,7 @@ function rowOf(each) {
 function Changes({ listed }) {
   /** @param {{change: any, name: string | null}} each */
   const row = ({ change: { kind, status, patients, proposer }, name }) => [
-    html`<${Details} summary=${name ?? shortId(proposer.principal)}
+    html`<${Details} summary=${staffInWords(proposer.principal, name)}
       ><code>${proposer.principal}</code><//
     >`,
     html`${t(`privacy.changes.kinds.${kind}`)}:

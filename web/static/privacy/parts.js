@@ -29,14 +29,18 @@ export function supervised(session) {
 
 /**
  * Describes how much some accesses opened together.
- * @param {{records: string[], contents: {category: string, author: string}[]}[]} accesses
+ * @param {{access: {records: string[]}, parts: {category: string, author: string}[]}[]} listed
  */
-export function extentOf(...accesses) {
-  const wholly = accesses.flatMap(({ records, contents }) => (records.length ? [] : contents));
-  const count = new Set(wholly.map(({ category, author }) => category + author)).size;
-  const records = new Set(accesses.flatMap(({ records }) => records));
-  if (count) return t("privacy.whole_parts", { count });
-  return t("privacy.extent", { count: records.size });
+export function extentOf(listed) {
+  /** @param {(typeof listed)[0]} read */
+  const partsOf = ({ parts }) => parts.map(({ category, author }) => category + author);
+  const whole = new Set(listed.filter(({ access }) => !access.records.length).flatMap(partsOf));
+  const others = listed.filter((read) => !partsOf(read).every((part) => whole.has(part)));
+  const records = new Set(others.flatMap(({ access }) => access.records));
+  const entries = t("privacy.extent", { count: records.size });
+  if (!whole.size) return entries;
+  const parts = t("privacy.whole_parts", { count: whole.size });
+  return records.size ? t("privacy.parts_and_entries", { parts, entries }) : parts;
 }
 
 /**

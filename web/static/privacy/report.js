@@ -11,6 +11,7 @@ import { answerDueMs, supervised } from "./parts.js";
 
 /** HIPAA requires such reports to be kept for six years (§164.316(b)(2)(i)). */
 const MONTHS_OFFERED = 72;
+const ERASURE_OUTCOMES = ["erased", "divided", "refused", "declined", "withdrawn"];
 
 /** @param {PageProps} props */
 export default function ReportPage({ session, query }) {
@@ -88,9 +89,20 @@ async function loadReport(session, member, { period }) {
     page = await session.get(`${counting}&after=${page.next}`);
     counts.push(...page.items);
   }
-  const cases = await session.list(`/v1/organizations/${member}/cases?${period}&limit=200`);
+  const parts = await session.list(`/v1/organizations/${member}/cases?${period}&limit=200`);
+  const cases = [...Map.groupBy(parts, (part) => part.request ?? part).values()].map(asOneCase);
   const { height } = await session.get("/v1/time");
   return { counts, isComplete, cases, height, madeMs: session.clockMs() };
+}
+
+/** Combines the parts of a request for erasure, one for each of a person's IDs. @param {any[]} parts */
+function asOneCase(parts) {
+  const open = parts.find(isOpen);
+  if (open) return open;
+  // A request counts as erased only if all of it is.
+  const outcome = ERASURE_OUTCOMES.findLast((name) => parts.some((part) => part.outcome === name));
+  const settled_ms = Math.max(...parts.map((part) => part.settled_ms));
+  return { ...parts[0], outcome: outcome ?? parts[0].outcome, settled_ms };
 }
 
 /** Adds up the looks, or the `field`, of the node's counts. @param {any[]} counts */
@@ -139,13 +151,7 @@ function figures({ counts, cases, madeMs }, member) {
     our_disputes: outcomes("dispute", "ours"),
     their_disputes: outcomes("dispute", "others"),
     transfers: outcomes("transfer", "all"),
-    erasures: outcomes("erasure", "others", [
-      "erased",
-      "divided",
-      "refused",
-      "declined",
-      "withdrawn",
-    ]),
+    erasures: outcomes("erasure", "others", ERASURE_OUTCOMES),
   };
 }
 

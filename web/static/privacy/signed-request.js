@@ -4,7 +4,7 @@ import { StaffNote, patientOf } from "../lib/cases.js";
 import { staffGrant } from "../lib/staff-consents.js";
 import { Button, html } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
-/** @import {CaseProps} from "./todo.js" */
+/** @import {CaseProps} from "./case.js" */
 
 /** @param {CaseProps} props */
 export function SignedRequest({ session, succeed, item: { id, request } }) {

@@ -1,6 +1,6 @@
 /** Lists the transfers that the organization's clinicians made. */
 
-import { patientOf, shortId, useSuccess } from "../lib/cases.js";
+import { byPerson, shortId, staffInWords, useSuccess } from "../lib/cases.js";
 import { Withdraw } from "../lib/staff-consents.js";
 import { Details, Table, html } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
@@ -20,23 +20,33 @@ export function Transfers({ session, transfers, names, reload }) {
       ${session.nowMs() < valid_until_ms && html`<${Withdraw} ...${{ session, id, succeed }} />`}`;
   }
   /** @param {any} listed */
-  const row = ({ id, grantee, consent }) => [
-    html`<${Details} summary=${names.get(consent.granted_by) ?? shortId(consent.granted_by)}
-        ><code>${consent.granted_by}</code><//
+  const author = ({ consent: { granted_by, granted_ms } }) =>
+    html`<${Details} summary=${staffInWords(granted_by, names.get(granted_by), "clinician")}
+        ><code>${granted_by}</code><//
       >
-      <div class="muted">${dateTime(consent.granted_ms)}</div>`,
-    html`<div id=${id}>${t("transfers.to", { name: grantee.organization_name })}</div>
-      <${Details} summary=${t("cases.patient", { id: shortId(id) })}
-        ><code>${patientOf(id)}</code><//
-      >`,
-    status(id, consent),
-  ];
+      <div class="muted">${dateTime(granted_ms)}</div>`;
+  /** @param {any[]} alike Newest first. */
+  function row(alike) {
+    const [{ id, person, grantee, consent }] = alike;
+    return [
+      alike.map(author),
+      html`<div id=${id}>${t("transfers.to", { name: grantee.organization_name })}</div>
+        <${Details} summary=${t("cases.patient", { id: shortId(person) })}
+          ><code>${person}</code><//
+        >`,
+      status(id, consent),
+    ];
+  }
+  // Those that are open, or were withdrawn, together are one transfer.
+  const rows = byPerson(transfers, ({ id, decision, status, consent }) =>
+    status === "active" || consent.revoked_ms ? `${decision} ${consent.revoked_ms}` : id,
+  );
   const titles = ["who", "what", "access"].map((name) => t(`privacy.columns.${name}`));
   return html`<section aria-labelledby="transfers">
     <h2 id="transfers">${t("transfers.title")}</h2>
     ${notice}
-    <${ShowMore} items=${transfers}>
-      ${(/** @type {any[]} */ shown) => html`<${Table} titles=${titles} rows=${shown.map(row)} />`}
+    <${ShowMore} items=${rows}>
+      ${(/** @type {any[][]} */ shown) => html`<${Table} titles=${titles} rows=${shown.map(row)} />`}
     <//>
   </section>`;
 }

@@ -1,6 +1,5 @@
 /** Flags looks that are unusual in time or number. The gateway sets the other flags. */
 
-import { patientOf } from "../lib/cases.js";
 import { looksIn } from "../lib/looks.js";
 
 /** Night hours, in the browser's time zone. */
@@ -16,16 +15,15 @@ export const SERIES = { patients: 10, minutes: 10 };
 
 /**
  * Returns the looks with all their flags, sorted by the number of flags, then newest first.
- * @param {Listed[]} listed @param {Map<string, string>} inUse The ID in use for each merged one.
- * @returns {Access[]}
+ * @param {Listed[]} listed @returns {Access[]}
  */
-export function unusualFirst(listed, inUse = new Map()) {
+export function unusualFirst(listed) {
   const looks = looksIn(listed.map((row) => ({ ...row.logged, row }))).map((look) =>
-    look.map(({ row, access, logged_ms }) => ({
+    look.map(({ row, access, logged_ms, person }) => ({
       ...row,
       flags: [...row.flags],
       atMs: access.deferred?.accessed_ms ?? logged_ms,
-      patient: inUse.get(patientOf(look[0].id)) ?? patientOf(look[0].id),
+      patient: person,
     })),
   );
   const accesses = looks.flat().sort((a, b) => a.atMs - b.atMs);

@@ -36,16 +36,29 @@ function sourcesOf(resource, around) {
   return [...new Set([...names, nameOf(resource.bodySite)])];
 }
 
-/** @param {ViewProps & {heading: string, most?: number}} props */
-export function Results({ items, Entry, heading, most }) {
+/**
+ * Returns the results of each test, newest first, and the tests with the latest results first.
+ * @param {Item[]} items @param {import("../lib/fhir.js").RecordContext} around
+ */
+export function testsIn(items, around) {
+  const results = byReport(items.filter(isResult), around).flat();
+  const byTest = Map.groupBy(results, ({ id, resource }) =>
+    joined("|", testOf(resource) || id, ...sourcesOf(resource, around)),
+  );
+  return [...byTest].map(([id, history]) => ({ id, items: history }));
+}
+
+/** Names a result's test. @param {any} resource @param {import("../lib/fhir.js").RecordContext} around */
+export function testName(resource, around) {
+  const subject = subjectOf(resource);
+  const unsaid = sourcesOf(resource, around).filter((source) => !subject.includes(source));
+  return joined(" · ", subject, ...unsaid);
+}
+
+/** @param {ViewProps & {heading: string}} props */
+export function Results({ items, Entry, heading }) {
   const around = useContext(Around);
-  const tests = useMemo(() => {
-    const results = byReport(items.filter(isResult), around).flat();
-    const byTest = Map.groupBy(results, ({ id, resource }) =>
-      joined("|", testOf(resource) || id, ...sourcesOf(resource, around)),
-    );
-    return [...byTest].map(([id, history]) => ({ id, items: history })).slice(0, most);
-  }, [items]);
+  const tests = useMemo(() => testsIn(items, around), [items]);
   return (
     tests.length > 0 &&
     html`<section class="card entries">
@@ -64,9 +77,7 @@ function Test({ items, Entry }) {
   const groups = byReport(items, around);
   const latest = groups.find((group) => group.some((item) => valueOf(item.resource))) ?? groups[0];
   const { resource, date, author } = latest[0];
-  const subject = subjectOf(resource);
-  const unsaid = sourcesOf(resource, around).filter((each) => !subject.includes(each));
-  const name = joined(" · ", subject, ...unsaid);
+  const name = testName(resource, around);
   const count = items.length > 1 ? t("record.results", { count: items.length }) : "";
   const remarks = new Set(latest.flatMap((item) => remarksOf(item.resource, around)));
   const summary = html`<span class="what"> ${name}<span class="visually-hidden">: </span> </span>
@@ -82,7 +93,7 @@ function Test({ items, Entry }) {
 }
 
 /** @param {{resource: any}} props */
-function Value({ resource }) {
+export function Value({ resource }) {
   const marks = marksOf(resource, useContext(Around));
   return html`<strong>${valueOf(resource) || t("fhir.no_value")}</strong>${" "}
     <${Badges} warnings=${marks} resource=${resource} />`;

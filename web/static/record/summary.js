@@ -1,6 +1,6 @@
 /** The top of a record: whose it is, its allergies and its current medicines. */
 
-import { useMemo, useState } from "preact/hooks";
+import { useContext, useMemo, useState } from "preact/hooks";
 import { Around, dateOf, groupOf, subjectOf } from "../lib/fhir.js";
 import { Button, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
@@ -9,8 +9,9 @@ import { all, dayOf, text, texts } from "./values.js";
 /** @import {ComponentChildren as Children} from "preact" */
 
 /**
- * @typedef {ReturnType<typeof itemOf> & {entry?: any, error?: unknown, title?: string}} Item
- *   An entry of a record. `title` stands in for a resource that is not decrypted.
+ * @typedef {ReturnType<typeof itemOf> & {entry?: any, error?: unknown, title?: string,
+ *   isRetired?: boolean}} Item An entry of a record. `title` stands in for a resource that is not
+ *   decrypted. It `isRetired` if a merge has replaced the ID that it is stored under.
  */
 /**
  * @typedef {object} ViewProps
@@ -22,12 +23,17 @@ import { all, dayOf, text, texts } from "./values.js";
  * @property {boolean} [isWhole] Whether the user's access covers the whole record.
  * @property {string[]} [uncheckedAt] The hospitals at which a message about it awaits a check.
  * @property {boolean} [isFlat] Lists every entry once and in full, for printing.
+ * @property {boolean} [isBrief] Gives each allergy, medicine and problem at the top two lines.
+ * @property {string} [only] Limits the record to one of `GROUPS`.
+ * @property {Set<string>} [erased] The IDs of erased entries, as far as they are known.
  * @property {import("./attachments.js").FileProps["read"]} [read] Returns the resource of any item.
  */
 
 const SHOWN_MORE = 50;
 /** The page does not look inside these types, which may also name an allergy. */
 const OPAQUE = ["", "Binary", "Bundle", "Composition", "DocumentReference"];
+/** The current entries of these types come first in their section, and are all shown. */
+export const LASTING = ["Condition", "Flag", "DetectedIssue", "Device", "DeviceUseStatement"];
 
 /**
  * @param {string} id @param {string} author @param {number} writtenMs @param {any} resource
@@ -63,8 +69,33 @@ export function byReport(items, { places }) {
 /** A Medication only describes a product, so it never applies by itself. @param {Item} item */
 export const applies = ({ kind, resource }) => kind !== "Medication" && isCurrent(resource);
 
+/**
+ * Returns the Patients that each Patient stands in for. Of those by one author, it is one under the
+ * ID in use.
+ * @param {Item[]} people
+ */
+function replacedBy(people) {
+  const earlier = new Map();
+  for (const same of Map.groupBy(people, ({ author }) => author).values()) {
+    const lead = same.find(({ isRetired }) => !isRetired) ?? same[0];
+    const retired = same.filter((item) => item.isRetired && item !== lead);
+    earlier.set(
+      lead.resource,
+      retired.map(({ resource }) => resource),
+    );
+  }
+  return earlier;
+}
+
+/** Leaves out the Patients that another one stands in for. @param {Item[]} items */
+export function withOnePerson(items) {
+  const people = items.filter(({ kind, resource }) => kind === "Patient" && resource);
+  const replaced = new Set([...replacedBy(people).values()].flat());
+  return replaced.size ? items.filter(({ resource }) => !replaced.has(resource)) : items;
+}
+
 /** @param {Item[]} items @returns {import("../lib/fhir.js").RecordContext} */
-function contextOf(items) {
+export function contextOf(items) {
   const people = items.filter(({ kind }) => kind === "Patient");
   /** Merged records may disagree, and then no range is chosen by it. @param {string} field */
   function agreed(field) {
@@ -80,6 +111,7 @@ function contextOf(items) {
   const context = {
     authors,
     places,
+    earlier: replacedBy(people.filter(({ resource }) => resource)),
     person: { gender: agreed("gender"), birthDate: agreed("birthDate") },
     follow(resource, link) {
       const written =
@@ -145,39 +177,49 @@ export function Fold({ summary, open, children }) {
   </details>`;
 }
 
+/** Returns whether some of a record's entries have yet to be decrypted. @param {ViewProps} props */
+export const isOpening = ({ items, total = 0 }) => items.length < total;
+
+/** Returns a group's entries that apply now, and its others. @param {Item[]} items */
+export function entriesIn(items, /** @type {string} */ group) {
+  const own = newestFirst(items.filter((item) => item.group === group && !item.error));
+  /** @param {Item} item */
+  const isLasting = ({ kind }) => group !== "conditions" || LASTING.includes(kind);
+  const { current = [], other = [] } = Object.groupBy(own, (item) =>
+    applies(item) && isLasting(item) ? "current" : "other",
+  );
+  return { current, other };
+}
+
+/** Says no more than is known about a group without current entries. @param {ViewProps} props */
+export function noneIn(props, /** @type {string} */ group) {
+  const { items, isWhole, uncheckedAt = [] } = props;
+  if (isOpening(props)) return t("record.still_opening");
+  const hasGaps = items.some(({ error, kind }) => error || OPAQUE.includes(kind));
+  return t(isWhole && !hasGaps && !uncheckedAt.length ? `record.no_${group}` : "record.none_seen");
+}
+
 /**
- * Shows the summary of the items decrypted so far. The children follow once all are, because an
- * earlier "latest result" could be wrong.
- * @param {ViewProps & {children: Children}} props
+ * The cards of the `groups` that matter most, with the entries decrypted so far.
+ * @param {ViewProps & {groups: string[], children?: Children}} props
  */
-export function Summary({ items, Entry, total = 0, uncheckedAt = [], ...props }) {
-  const { isWhole, whose, isFlat, read, children } = props;
-  const around = useMemo(() => ({ ...contextOf(items), isFlat, read }), [items, isFlat]);
+export function Essentials({ groups, children, ...props }) {
+  const { items, Entry, isFlat, isBrief } = props;
+  const around = useContext(Around);
+  const inCards = useMemo(() => ({ ...around, isBrief: isBrief && !isFlat }), [around]);
   // A prescription states its Medication, which would look like a second, past medicine.
   const stated = useMemo(
     () => new Set(items.map(({ resource }) => around.follow(resource, "medicationReference"))),
     [around],
   );
-  const isLoading = items.length < total;
-  const failed = items.filter(({ error }) => error).length;
-  const hasOpaque = items.some(({ kind }) => OPAQUE.includes(kind));
-  const isKnown = isWhole && !failed && !hasOpaque && !uncheckedAt.length;
-  const named = items.filter(({ kind, resource }) => kind === "Patient" && resource?.name);
-  // A merged or joined ID may have a misspelled or provisional name.
-  const own = named.filter(({ id }) => whose && id.startsWith(whose));
-  const names = (own.length ? own : named).map(({ resource }) => subjectOf(resource));
   /** @param {string} group */
   function card(group) {
-    const own = newestFirst(items.filter((item) => item.group === group && !item.error));
-    const current = own.filter(applies);
-    const past = own.filter(
-      (item) => !applies(item) && !(item.resource && stated.has(item.resource)),
-    );
-    const none = isLoading ? "still_opening" : isKnown ? `no_${group}` : "none_seen";
-    return html`<section class="card entries">
+    const { current, other } = entriesIn(items, group);
+    const past = other.filter(({ resource }) => !(resource && stated.has(resource)));
+    return html`<section class="card entries ${group}" key=${group}>
       <h2>${t(`fhir.groups.${group}`)}</h2>
       ${current.length > 0 && html`<${Entries} items=${current} Entry=${Entry} first=${Infinity} />`}
-      ${(isLoading || !current.length) && html`<p>${t(`record.${none}`)}</p>`}
+      ${(isOpening(props) || !current.length) && html`<p>${noneIn(props, group)}</p>`}
       ${
         past.length > 0 &&
         html`<${Fold} summary=${t("record.not_current", { count: past.length })} open=${isFlat}
@@ -186,10 +228,31 @@ export function Summary({ items, Entry, total = 0, uncheckedAt = [], ...props })
       }
     </section>`;
   }
+  return html`<div class="essentials">
+    <${Around.Provider} value=${inCards}>${groups.map(card)}<//>${children}
+  </div>`;
+}
+
+/**
+ * Says whose record it is and what it lacks, and lets its children follow references.
+ * @param {ViewProps & {children: Children}} props
+ */
+export function RecordFrame(props) {
+  const { items, total, uncheckedAt = [], whose, isFlat, read, erased, children } = props;
+  const around = useMemo(
+    () => ({ ...contextOf(items), isFlat, read, erased }),
+    [items, isFlat, erased],
+  );
+  const failed = items.filter(({ error }) => error).length;
+  const people = items.filter(({ kind, resource }) => kind === "Patient" && resource?.name);
+  // A merged or joined ID may have a misspelled or provisional name.
+  const named = withOnePerson(people);
+  const own = named.filter(({ id }) => whose && id.startsWith(whose));
+  const names = (own.length ? own : named).map(({ resource }) => subjectOf(resource));
   return html`<${Around.Provider} value=${around}>
     <div class="record">
       ${
-        isLoading &&
+        isOpening(props) &&
         html`<label class="opening muted" aria-busy="true">
           ${t("record.opening", { done: items.length, total })}
           <progress value=${items.length} max=${total} />
@@ -198,8 +261,7 @@ export function Summary({ items, Entry, total = 0, uncheckedAt = [], ...props })
       ${whose && names.length > 0 && html`<h2>${t("record.whose", { name: [...new Set(names)].join(" / ") })}</h2>`}
       ${failed > 0 && html`<p class="notice bad">${t("record.failed", { count: failed })}</p>`}
       ${uncheckedAt.map((member) => html`<p class="notice bad">${t("record.unchecked_at", { member })}</p>`)}
-      <div class="essentials">${card("allergies")}${card("medicines")}</div>
-      ${!isLoading && children}
+      ${children}
     </div>
   <//>`;
 }

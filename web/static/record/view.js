@@ -8,7 +8,18 @@ import { t } from "../lib/i18n.js";
 import { wordsOf } from "./elements.js";
 import { BINARY, filesOf } from "./attachments.js";
 import { Results, isResult } from "./results.js";
-import { Entries, Fold, Paged, Summary, applies, byReport } from "./summary.js";
+import {
+  Entries,
+  Essentials,
+  Fold,
+  LASTING,
+  Paged,
+  RecordFrame,
+  applies,
+  byReport,
+  isOpening,
+  withOnePerson,
+} from "./summary.js";
 import { dayOf, joined, plain, text } from "./values.js";
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {RecordContext} from "../lib/fhir.js" */
@@ -17,17 +28,29 @@ import { dayOf, joined, plain, text } from "./values.js";
 const SEARCHED =
   /^(text|div|display|title|description|conclusion|(value|content)String|patientInstruction)$/;
 const NO_FILTER = { search: "", group: "", author: "", from: "", to: "" };
+const ESSENTIALS = ["allergies", "medicines"];
 const SHOWN_FIRST = 5;
 /** A record with more entries collapses its less important sections. */
 const UNFOLDED_MAX = 25;
-/** The current entries of these types come first in their section, and are all shown. */
-const LASTING = ["Condition", "Flag", "DetectedIssue", "Device", "DeviceUseStatement"];
 /** The paths that lead from an entry to its visit. */
 const TO_VISIT = ["encounter", "context", "context.encounter", "item.encounter"];
 
-/** The children follow the record. @param {ViewProps & {children?: Children}} props */
-export const RecordView = ({ children, ...props }) =>
-  html`<${Summary} ...${props}><${Browser} ...${props} />${children}<//>`;
+/**
+ * `above` comes first, and `beside` joins the cards of the `essentials`. The rest waits until all
+ * entries are decrypted, because an earlier "latest result" could be wrong. The children follow it.
+ * @param {ViewProps & {essentials?: string[], above?: Children, beside?: Children,
+ *   children?: Children}} props
+ */
+export function RecordView({ essentials = ESSENTIALS, above, beside, children, ...props }) {
+  const only = props.isFlat ? "" : props.only;
+  const groups = essentials.filter((group) => !only || group === only);
+  const isOpen = !isOpening(props);
+  return html`<${RecordFrame} ...${props}>
+    ${above}
+    ${groups.length > 0 && html`<${Essentials} ...${props} groups=${groups}>${isOpen && beside}<//>`}
+    ${isOpen && html`<${Browser} ...${{ ...props, essentials, only }} />${children}`}
+  <//>`;
+}
 
 /** Ignores case and accents. @param {string} words */
 const folded = (words) => words.normalize("NFD").replace(/\p{M}/gu, "").toLowerCase();
@@ -55,14 +78,14 @@ function withoutAttached(items) {
   return items.filter(({ id, kind }) => kind !== "Binary" || !attached.has(id));
 }
 
-/** @param {ViewProps} props */
-function Browser({ items, Entry, isFlat, label }) {
+/** @param {ViewProps & {essentials: string[]}} props */
+function Browser({ items, Entry, isFlat, label, essentials, only }) {
   const around = useContext(Around);
   const [filter, setFilter] = useState(NO_FILTER);
   const { search, group, author, from, to } = filter;
   const isFiltered = Object.values(filter).some((each) => each.trim());
   const readable = useMemo(() => {
-    const opened = withoutAttached(items.filter(({ error }) => !error));
+    const opened = withoutAttached(withOnePerson(items).filter(({ error }) => !error));
     return byReport(opened, around).flat();
   }, [items]);
   const words = folded(search).match(/\S+/g) ?? [];
@@ -101,7 +124,9 @@ function Browser({ items, Entry, isFlat, label }) {
   function section(name) {
     const heading = t(`fhir.groups.${name}`);
     let own = found.filter((item) => item.group === name);
-    if ((isFlat || !isFiltered) && ["allergies", "medicines"].includes(name)) return null;
+    if ((isFlat || !isFiltered) && essentials.includes(name)) return null;
+    // A search covers the whole record, so that no match is out of sight.
+    if (only && !isFiltered && name !== only) return null;
     if (isFlat) return list(heading, own);
     if (!isFiltered && name === "insurance") own = own.filter((item) => !visitOf(item));
     if (name === "results")
@@ -133,7 +158,7 @@ function Browser({ items, Entry, isFlat, label }) {
       ...${{ items, Entry }}
       first=${isFlat ? Infinity : currentCount + SHOWN_FIRST}
     />`;
-    const isFolded = isMinor && !isFlat && !isFiltered && readable.length > UNFOLDED_MAX;
+    const isFolded = isMinor && !isFlat && !isFiltered && !only && readable.length > UNFOLDED_MAX;
     if (!items.length) return null;
     return html`<section class="card entries">
       ${isFolded ? html`<${Details} summary=${title}>${entries}<//>` : [title, entries]}
@@ -150,6 +175,7 @@ function Browser({ items, Entry, isFlat, label }) {
   const unread = letters.data?.unread ?? 0;
   const any = ["", t("record.any")];
   const groups = Object.keys(GROUPS).filter((name) => readable.some((it) => it.group === name));
+  const isEmpty = only && !isFiltered && ![...essentials, ...groups].includes(only);
   const authors = [...new Set(readable.map((item) => item.author))].sort();
 
   return html`${list(
@@ -174,7 +200,7 @@ function Browser({ items, Entry, isFlat, label }) {
         ${unread > 0 && html`<p class="notice warning">${t("record.not_searched", { count: unread })}</p>`}
       <//>`
     }
-    ${Object.keys(GROUPS).map(section)}`;
+    ${isEmpty && html`<p>${t("patient.tiles.none_seen")}</p>`} ${Object.keys(GROUPS).map(section)}`;
 }
 
 /** @param {ViewProps & {visit: Item}} props `items` is what happened at the visit. */
