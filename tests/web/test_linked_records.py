@@ -15,7 +15,7 @@ from ledger.ids import emergency_summary
 from ledger.schema.identity_change import PatientJoin
 from ledger.schema.recovery import RecoveryOpen
 from tests.support.randomness import random_bytes
-from tests.web.checks import check, wait_until_cached
+from tests.web.checks import check, loaded, wait_until_cached
 from tests.web.harness import Consortium, Devices, wait
 from tests.web.patients import CACHED_SIZES, Patient, go, own_device, press, shows
 from tests.web.staff import approve_change, open_emergency
@@ -214,7 +214,9 @@ def test_the_offline_card_includes_a_joined_id_until_the_join_is_undone(
     wait(consortium.wait_for_agreement())
     devices.proxy().is_down = False
     go(phone, "Home")
-    shows(phone, "Hospital B undid")
+    # The device deletes its copy, and has a new one once the tiles are open.
+    shows(phone, "Hospital B undid", "amoxicillin")
+    loaded(phone)
     assert max(phone.evaluate(CACHED_SIZES)) < 50_000
     open_card_offline()
     expect(phone.get_by_role("main")).not_to_contain_text("Hemophilia")
