@@ -1,17 +1,17 @@
 """Times the web app in Chromium, until it shows a record's first allergy and until it shows all.
 
-Each page is opened in a new browser profile, so the times include loading the app and signing in.
-
 `--browser` opens records of 100 and 10,000 entries in Chromium, as the patient and as a clinician.
 It reports the time until the page shows the first allergy, and until it has decrypted the whole
-record. Each page starts with an empty cache, so the times include loading the web app and signing
-in. The script installs Playwright, and needs `chromium` or `chromium-headless-shell` on the `PATH`.
+record, as medians of three visits. Each visit starts with an empty cache, so the times include
+loading the web app and signing in. The script installs Playwright, and needs `chromium` or
+`chromium-headless-shell` on the `PATH`.
 """
 
 import datetime as dt
 import shutil
 from importlib.util import find_spec
 from itertools import islice
+from statistics import median
 from typing import Final
 
 # Only developers have Playwright, so it is loaded when the benchmark first uses it.
@@ -26,6 +26,7 @@ from testnet.users import Patient
 
 HOSPITAL: Final = "hospital-a"
 SHORT, LONG = 100, 10_000
+_VISITS: Final = 3
 _TIMEOUT_MS: Final = 600_000
 _WATCH: Final = """window.times = {};
 new MutationObserver(() => {
@@ -56,10 +57,11 @@ async def record_view_figures(scale: float, progress: Progress) -> list[Figure]:
                 "clinician": link(api, clinician, f"clinician/read?patient={patient.id.hex()}"),
             }
             for reader, url in pages.items():
-                times = await _times_ms(browser, url)
+                visits = [await _times_ms(browser, url) for _ in range(_VISITS)]
                 name = f"{reader}'s page, {entries:,} entries"
-                figures.append(Figure(f"{name}, first allergy", times["allergy"], "ms"))
-                figures.append(Figure(f"{name}, whole record", times["whole"], "ms"))
+                for moment, label in (("allergy", "first allergy"), ("whole", "whole record")):
+                    typical_ms = median(times[moment] for times in visits)
+                    figures.append(Figure(f"{name}, {label}", typical_ms, "ms"))
     return figures
 
 

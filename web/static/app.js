@@ -8,7 +8,7 @@ import { NODES, chooseNode, knownNetwork, nodeCondition, ownNode } from "./lib/n
 import { Problem } from "./lib/problems.js";
 import { Button, Failure, Field, Loaded, Page, href, html, tab, useLoad } from "./lib/ui.js";
 import { LANGUAGES, language, loadPart, loadTexts, t } from "./lib/i18n.js";
-import { pagesFor } from "./sections.js";
+import { PAGES, pagesFor } from "./sections.js";
 /** @import {Network} from "./lib/node.js" */
 /** @import {Session} from "./lib/session.js" */
 /** @import {PageProps} from "./lib/ui.js" */
@@ -213,9 +213,9 @@ async function cacheApp() {
 
 async function start() {
   takeDemoKey();
-  // Preload the home page while the key is unlocked. Any error appears when the page opens.
-  if (["", "#/", "#/patient/home"].includes(location.hash))
-    import("./patient/home.js").catch(() => {});
+  // Preload the page while the key is unlocked. Any error appears when the page opens.
+  const asked = location.hash.slice("#/".length).split("?")[0] || "patient/home";
+  if (PAGES.some(({ path }) => path === asked)) import(`./${asked}.js`).catch(() => {});
   /** @type {Network | undefined} */
   let network;
   try {

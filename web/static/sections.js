@@ -99,21 +99,22 @@ export const SECTIONS = {
   },
 };
 
+export const PAGES = Object.entries(SECTIONS).flatMap(([section, { pages, ...common }]) =>
+  Object.entries(pages).map(([name, own]) => ({
+    ...common,
+    ...own,
+    section,
+    name,
+    path: `${section}/${name}`,
+  })),
+);
+
 /** Returns the pages that the user can open. @param {Session | null} session */
 export function pagesFor(session) {
-  const all = Object.entries(SECTIONS).flatMap(([section, { pages, ...common }]) =>
-    Object.entries(pages).map(([name, own]) => ({
-      ...common,
-      ...own,
-      section,
-      name,
-      path: `${section}/${name}`,
-    })),
-  );
-  if (!session) return all.filter((page) => page.public);
+  if (!session) return PAGES.filter((page) => page.public);
   const { kind, organization } = session.wallet;
   const role = session.member(organization)?.role ?? "";
-  return all.filter(
+  return PAGES.filter(
     (page) =>
       page.public || ((page.kinds?.includes(kind) ?? true) && (page.roles?.includes(role) ?? true)),
   );

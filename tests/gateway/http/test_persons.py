@@ -106,6 +106,8 @@ async def test_an_emergency_lists_its_reads_under_all_ids_for_its_reviewers(harn
     stranger = harness.wallet(bytes.fromhex(pseudonym(other)))
     harness.a.staff = {**harness.a.staff, "stranger": stranger}
     assert (await harness.a.get(harness.a.runner.url + path, who="stranger")).status == 404
+    harness.a.staff = {**harness.a.staff, "outsider": harness.b.staff["auditor"]}
+    assert (await harness.a.get(harness.a.runner.url + path, who="outsider")).status == 404
 
 
 @pytest.mark.parametrize(

@@ -14,8 +14,9 @@ const MINUTE_MS = 60_000;
 /** A marked result comes first if it is at most this much older than the record's latest. */
 const RECENT_MS = 30 * 86_400_000;
 
-/** As many as `style.css` fits into the table without scrolling. */
-const timesInView = () => (matchMedia("(width >= 40rem)").matches ? 3 : 2);
+/** Returns how many columns fit into the table without scrolling. */
+const timesInView = () =>
+  Number(getComputedStyle(document.documentElement).getPropertyValue("--times-in-view"));
 
 /** Results share a column if they have the same minute, or the same date without a time. */
 const columnOf = (/** @type {Item} */ item) =>

@@ -15,7 +15,10 @@ export const hex = (bytes) =>
 /** Decodes lowercase hex. Throws on invalid input. @param {string} text */
 export function fromHex(text) {
   if (text.length % 2 || /[^0-9a-f]/.test(text)) throw new SyntaxError("not hex");
-  return Uint8Array.from(text.match(/../g) ?? [], (pair) => parseInt(pair, 16));
+  const bytes = new Uint8Array(text.length / 2);
+  for (let at = 0; at < bytes.length; at++)
+    bytes[at] = parseInt(text.slice(2 * at, 2 * at + 2), 16);
+  return bytes;
 }
 
 /** Encodes bytes as unpadded base64url. @param {Uint8Array} bytes */
@@ -27,7 +30,9 @@ export function base64url(bytes) {
 /** @param {string} text */
 export function fromBase64url(text) {
   const decoded = atob(text.replaceAll("-", "+").replaceAll("_", "/"));
-  return new Uint8Array(decoded.length).map((_, index) => decoded.charCodeAt(index));
+  const bytes = new Uint8Array(decoded.length);
+  for (let at = 0; at < bytes.length; at++) bytes[at] = decoded.charCodeAt(at);
+  return bytes;
 }
 
 /** @param {ArrayLike<number>[]} parts */

@@ -69,21 +69,28 @@ export function t(key, values = {}) {
   );
 }
 
-/** @param {number} value @param {Intl.NumberFormatOptions} [style] */
-export const number = (value, style) => value.toLocaleString(locale, style);
+/** Creating a format is slow, and a chart has thousands of dates and numbers. */
+const formats = new Map();
+
+/** @param {new (locale: string, style?: any) => unknown} Format @param {object} [style] */
+function formatFor(Format, style) {
+  const key = Format.name + locale + JSON.stringify(style);
+  if (!formats.has(key)) formats.set(key, new Format(locale, style));
+  return formats.get(key);
+}
+
+/** @param {number} value @param {Intl.NumberFormatOptions} [style] @returns {string} */
+export const number = (value, style) => formatFor(Intl.NumberFormat, style).format(value);
 
 /** Formats a list, for example as "a, b and c". @param {string[]} items */
 export const listed = (items) => new Intl.ListFormat(locale).format(items);
 
-/** Creating a format is slow, and a chart has thousands of dates. */
-const dateFormats = new Map();
-
 /** @param {number} ms @param {Intl.DateTimeFormatOptions} style @returns {string} */
 export function date(ms, style = { dateStyle: "long" }) {
-  const key = locale + JSON.stringify(style);
-  if (!dateFormats.has(key)) dateFormats.set(key, new Intl.DateTimeFormat(locale, style));
   const moment = new Date(ms);
-  return Number.isNaN(moment.getTime()) ? "–" : dateFormats.get(key).format(moment);
+  return Number.isNaN(moment.getTime())
+    ? "–"
+    : formatFor(Intl.DateTimeFormat, style).format(moment);
 }
 
 /** @param {number} ms */

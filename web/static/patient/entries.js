@@ -66,8 +66,9 @@ async function storedOf(patient) {
 function withoutCopies(stored) {
   /** @param {Listed} entry */
   const numberOf = ({ id }) => BigInt(`0x${id.slice(-16)}`);
-  const copies = new Set(stored.map((entry) => BigInt.asUintN(64, numberOf(entry) + 1n)));
-  return stored.filter((entry) => !copies.has(numberOf(entry)));
+  const numbers = stored.map(numberOf);
+  const copies = new Set(numbers.map((number) => BigInt.asUintN(64, number + 1n)));
+  return stored.filter((_, index) => !copies.has(numbers[index]));
 }
 
 /** Lists each of the person's entries once. @param {Patient} patient */

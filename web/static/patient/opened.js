@@ -50,16 +50,13 @@ export function Opened({ patient, listed, kinds, show }) {
     let isShown = true;
     (async () => {
       const urgent = await emergencySummary(patient.id);
-      /** @param {Listed} each */
-      const rank = ({ id, record }) =>
-        Number(patient.ownCategory(record.content.category, id) !== urgent);
+      const { first = [], later = [] } = Object.groupBy(listed, ({ id, record }) =>
+        patient.ownCategory(record.content.category, id) === urgent ? "first" : "later",
+      );
       /** @type {Item[]} */
       const items = [];
       let shownMs = state.items.length ? Infinity : -Infinity; // A reload keeps the old items.
-      for await (const batch of labeled(
-        patient,
-        listed.toSorted((a, b) => rank(a) - rank(b)),
-      )) {
+      for await (const batch of labeled(patient, [...first, ...later])) {
         items.push(...(await Promise.all(batch.map((entry) => opened(patient, entry, kinds)))));
         if (!isShown) return;
         if (items.length === listed.length || performance.now() < shownMs + PROGRESS_MS) continue;

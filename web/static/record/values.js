@@ -30,8 +30,20 @@ const FLAGS = {
  * Returns the values at a path such as "a.b", flattening arrays.
  * @param {any} value @param {string} path @returns {any[]}
  */
-export const all = (value, path) =>
-  path.split(".").reduce((found, name) => found.flatMap((each) => each?.[name] ?? []), [value]);
+export function all(value, path) {
+  let found = [value];
+  // A chart calls this for each field of each entry, and `flatMap` is several times slower.
+  for (const name of path.split(".")) {
+    const children = [];
+    for (const parent of found) {
+      const child = parent?.[name];
+      if (Array.isArray(child)) for (const each of child) children.push(each);
+      else if (child !== undefined && child !== null) children.push(child);
+    }
+    found = children;
+  }
+  return found;
+}
 
 /** Removes the characters that could make "15" read as "51". @param {string} written */
 export const inOrder = (written) => written.replace(DIRECTION_CONTROLS, "");
@@ -44,10 +56,18 @@ function isolated(/** @type {string} */ written) {
 
 /** @param {any} value @param {string} path @returns {string[]} */
 export const texts = (value, path) =>
-  all(value, path).flatMap((each) => (typeof each === "string" && each ? isolated(each) : []));
+  all(value, path)
+    .filter((each) => typeof each === "string" && each)
+    .map(isolated);
 
 /** Returns the first string at any of `paths`. @param {any} value @param {string[]} paths */
-export const text = (value, ...paths) => paths.flatMap((path) => texts(value, path))[0] ?? "";
+export function text(value, ...paths) {
+  for (const path of paths) {
+    const [first] = texts(value, path);
+    if (first !== undefined) return first;
+  }
+  return "";
+}
 
 /**
  * Returns the everyday name for a code, if there is one.
