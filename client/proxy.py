@@ -12,6 +12,7 @@ import aiohttp
 from yarl import URL
 
 from client.errors import ApiError
+from client.outgoing import failure_cause
 
 
 class ProxyFailed(Exception):  # noqa: N818 - names the condition
@@ -61,7 +62,7 @@ class Proxy:
                 has_tunnel = (error.host, error.port) == (request.host, request.port)
             if has_tunnel:
                 raise
-            what = f"cannot be used ({type(error).__name__})"
+            what = f"cannot be used: {failure_cause(error)}"
             raise ProxyFailed(f"the proxy {self.url} {what}") from None
 
 

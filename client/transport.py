@@ -30,6 +30,7 @@ from chain.keys import SigningKey, without_suite
 from chain.lineage import PROOF_BYTES_MAX
 from client.crypto.content import CONTENT_BYTES_MAX, sealed_size
 from client.errors import ApiError
+from client.outgoing import failure_cause, tls_context
 from client.proxy import DIRECT, ProxyFailed, proxy_from_environment
 from client.transfers import PIECE_BYTES, REPLICATING, TRANSFER_S_MAX, Upload, arriving
 from client.wire import (
@@ -172,7 +173,7 @@ class Transport:
         self._session = session
         self._identity = identity
         self.retry_policy = retry_policy or RetryPolicy()
-        self._tls: ssl.SSLContext | aiohttp.Fingerprint | bool = True if tls is None else tls
+        self._tls = tls
         self._sign_in_base = _checked_base(public_url or base)
         self._now_s = now_s
         self._token: Token | None = None
@@ -302,7 +303,7 @@ class Transport:
                         data=upload or body,
                         headers={**call.headers, **bearer},
                         allow_redirects=False,
-                        ssl=self._tls,
+                        ssl=self._trust,
                         middlewares=self._middlewares,
                     )
                 finally:
@@ -330,6 +331,13 @@ class Transport:
                 failure = _stalled("upload", policy.deadline_s)
             await self._check_scheme(failure, deadline_s)
             raise failure if call.once else _Retry(failure) from None
+
+    @cached_property
+    def _trust(self) -> ssl.SSLContext | aiohttp.Fingerprint | bool:
+        if self._tls is not None:
+            return self._tls
+        # Loading the authorities is slow, and a local node does not need them.
+        return tls_context() if URL(self._base).scheme == "https" else True
 
     @cached_property
     def _middlewares(self) -> tuple[aiohttp.ClientMiddlewareType, ...] | None:
@@ -554,7 +562,7 @@ def _connection_error(error: BaseException) -> ApiError:
     if isinstance(error, aiohttp.ClientConnectorError):
         return ApiError(
             "api.unreachable",
-            "the connection was refused, or the address is unknown",
+            failure_cause(error),
             "check the address and that the node is running",
         )
     if isinstance(error, TimeoutError):
@@ -573,10 +581,9 @@ def _proxy_error(error: ProxyFailed, *, once: bool) -> ApiError | _Retry:
 
 def _tls_error(error: aiohttp.ClientError) -> ApiError:
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        reason = getattr(error.certificate_error, "verify_message", "verification failed")
         return ApiError(
             "api.tls",
-            f"the node's certificate is not trusted ({reason})",
+            failure_cause(error),
             "use a host name that is in the certificate, and set SSL_CERT_FILE to the root of "
             "a private authority; the node must send a current certificate with its chain",
         )

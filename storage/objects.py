@@ -7,9 +7,11 @@ the `s3` extra, so import it only if an object store is configured.
 import logging
 import os
 import re
+import ssl
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from io import BytesIO
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -54,33 +56,42 @@ _ABSENT: Final = {
 logging.getLogger("urllib3").setLevel(logging.CRITICAL)
 
 
+@dataclass(frozen=True, slots=True, repr=False)
+class Route:
+    """How requests reach an object store: through the URL `proxy`, if it is given, with
+    USER:PASSWORD in `proxy_credentials`. `failure_cause` explains a connection's error."""
+
+    tls: ssl.SSLContext
+    failure_cause: Callable[[BaseException], str]
+    proxy: str | None = None
+    proxy_credentials: str | None = None
+
+
 class ObjectStore:
     """The objects below `url`, which has the form https://HOST/BUCKET/PREFIX. It is thread-safe."""
 
     def __init__(
-        self,
-        url: str,
-        access_key: str,
-        secret_key: str,
-        owner: str,
-        *,
-        proxy: str | None = None,
-        proxy_credentials: str | None = None,
+        self, url: str, access_key: str, secret_key: str, owner: str, route: Route
     ) -> None:
         """Creates the client without contacting the object store. `owner` is this node's name in
-        the marker object, which records the one node that may use the S3 prefix. All requests
-        go through the URL `proxy`, if it is given, with USER:PASSWORD in `proxy_credentials`."""
+        the marker object, which records the one node that may use the S3 prefix."""
         self.url, parts = url, urlsplit(url)
         self._bucket, _, self._prefix = f"{parts.path[1:]}/".partition("/")
         self._owner = owner.encode()
+        self._failure_cause = route.failure_cause
         pool: dict[str, Any] = {"timeout": TIMEOUT_S, "retries": _RETRIES, "maxsize": 8}
-        if proxy is None:
-            self._http = urllib3.PoolManager(**pool)
+        if route.proxy is None:
+            self._http = urllib3.PoolManager(ssl_context=route.tls, **pool)
             self._route = ""
         else:
-            headers = urllib3.make_headers(proxy_basic_auth=proxy_credentials)
-            self._http = urllib3.ProxyManager(proxy, proxy_headers=headers, **pool)
-            self._route = f" through the proxy {proxy}"
+            self._http = urllib3.ProxyManager(
+                route.proxy,
+                proxy_headers=urllib3.make_headers(proxy_basic_auth=route.proxy_credentials),
+                proxy_ssl_context=route.tls,
+                ssl_context=route.tls,
+                **pool,
+            )
+            self._route = f" through the proxy {route.proxy}"
         is_secure = parts.scheme == "https"
         self._client = Minio(
             parts.netloc, access_key, secret_key, secure=is_secure, http_client=self._http
@@ -255,10 +266,10 @@ class ObjectStore:
         except MaxRetryError as error:
             # A `ResponseError` has only the status, but other reasons can quote the URL.
             reason = error.reason
-            why = reason if isinstance(reason, ResponseError) else type(reason).__name__
+            why = reason if isinstance(reason, ResponseError) else self._failure_cause(error)
             if refusal := re.search(r"Tunnel connection failed: (\d{3})", str(reason)):
                 why = f"refused with HTTP {refusal[1]}"
-            what = f"a request to the object store failed{self._route} ({why})"
+            what = f"a request to the object store failed{self._route}: {why}"
             raise ObjectStoreProblem("objects.failing", what) from None
         except Exception as error:  # noqa: BLE001 - a malformed response can cause any exception
             what = f"a request to the object store failed{self._route} ({type(error).__name__})"

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 import aiohttp
 
 from chain.errors import InvalidMessage
+from client.outgoing import failure_cause, tls_context
 from client.proxy import DIRECT, ProxyFailed
 from limits.budget import FairBudget
 from node.clock import Clock
@@ -92,7 +93,9 @@ class Webhooks:
             check_target(url, self._hosts, terms)
             async with (
                 self._connection(caller),
-                self._session.post(url, data=body, headers=headers, allow_redirects=False) as reply,
+                self._session.post(
+                    url, data=body, headers=headers, allow_redirects=False, ssl=tls_context()
+                ) as reply,
             ):
                 if 200 <= reply.status < 300:
                     return None
@@ -105,8 +108,8 @@ class Webhooks:
             return Fault(terms.unreachable, str(error))
         except TimeoutError:
             return Fault(terms.slow, f"no response within {RESPONSE_TIMEOUT_S:g} s")
-        except aiohttp.ClientError, OSError, ValueError:
-            return Fault(terms.unreachable, "the connection to the receiver failed or was lost")
+        except (aiohttp.ClientError, OSError, ValueError) as error:
+            return Fault(terms.unreachable, f"cannot reach the receiver: {failure_cause(error)}")
 
     async def back_off(self, subscription: bytes, fault: Fault) -> None:
         """Notes a failed attempt, and waits for the next. The pause doubles with each failure."""
@@ -115,7 +118,7 @@ class Webhooks:
         pause_s = min(RETRY_S_MIN * 2 ** min(last.attempts, 32), RETRY_S_MAX)
         next_ms = now_ms + int(pause_s * 1_000)
         self.errors[subscription] = DeliveryError(fault, last.attempts + 1, last.since_ms, next_ms)
-        _LOG.info("a webhook delivery failed and will be retried: %s", fault.code)
+        _LOG.info("a webhook delivery failed and will be retried: %s: %s", *fault)
         await asyncio.sleep(pause_s)
 
     @asynccontextmanager

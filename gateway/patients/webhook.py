@@ -16,6 +16,7 @@ import aiohttp
 import msgspec
 
 from chain.keys import without_suite
+from client.outgoing import failure_cause, tls_context
 from client.proxy import DIRECT, Proxy, ProxyFailed
 from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
@@ -117,6 +118,7 @@ class PatientWebhook:
                 allow_redirects=False,
                 timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S),
                 middlewares=(self._proxy.route,),
+                ssl=tls_context(),
             ) as response:
                 accepted = HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES
                 return None if accepted else f"the receiver returned HTTP {response.status}"
@@ -124,5 +126,5 @@ class PatientWebhook:
             return str(error)
         except TimeoutError:
             return f"the receiver did not respond within {RESPONSE_TIMEOUT_S:g} s"
-        except aiohttp.ClientError, OSError, ValueError:
-            return "the connection to the receiver failed or was lost"
+        except (aiohttp.ClientError, OSError, ValueError) as error:
+            return f"cannot reach the receiver: {failure_cause(error)}"

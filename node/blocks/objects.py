@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Final
 
 from chain.ownership import untagged
 from client.files import write_atomically
+from client.outgoing import failure_cause, tls_context
 from ledger.schema.consortium import OBJECT_STORE
 from ledger.state import decoded
 from node.backend import Busy
@@ -373,7 +374,7 @@ def connect(directory: Directory, config: NodeConfig, member: str) -> ObjectStor
             )
         return None
     try:
-        from storage.objects import ObjectStore  # noqa: PLC0415 - may fail
+        from storage.objects import ObjectStore, Route  # noqa: PLC0415 - may fail
     except ImportError:
         cause = "storage.objects is set, but the S3 client is not installed"
         raise InvalidSetting(cause, fix="install Medlock with its extra [s3]") from None
@@ -385,15 +386,10 @@ def connect(directory: Directory, config: NodeConfig, member: str) -> ObjectStor
         )
     owner = f"{member} of the network {directory.genesis().hash.hex()}"
     proxy = outgoing_proxy(config)
+    proxy_url = proxy.url if proxy.serves(url) else None
+    route = Route(tls_context(), failure_cause, proxy_url, proxy.credentials)
     try:
-        return ObjectStore(
-            url,
-            credentials[1].decode(),
-            credentials[2].decode(),
-            owner,
-            proxy=proxy.url if proxy.serves(url) else None,
-            proxy_credentials=proxy.credentials,
-        )
+        return ObjectStore(url, credentials[1].decode(), credentials[2].decode(), owner, route)
     except ValueError:
         raise InvalidSetting(f"the S3 client rejects the host name in {url}") from None
 
@@ -407,10 +403,7 @@ def open_mover(
     object store is not an error, because the node can vote without it."""
     objects = connect(directory, config, member)
     if objects is None:
-        if any(attachments.moved()) or attachments.erased_objects():
-            raise ObjectsLeftBehind(
-                "storage.objects is not set, but some attachments were moved to an object store"
-            )
+        check_none_moved(attachments)
         yield None
         return
     with closing(ObjectMover(attachments, objects, directory.objects_path)) as mover:
@@ -421,6 +414,14 @@ def open_mover(
             if problem.code in OBJECT_ERRORS:
                 raise OBJECT_ERRORS[problem.code](f"{objects.url}: {problem.cause}") from None
         yield mover
+
+
+def check_none_moved(attachments: AttachmentStore) -> None:
+    """Raises `OperatorError` if a node without an object store has attachments in one."""
+    if any(attachments.moved()) or attachments.erased_objects():
+        raise ObjectsLeftBehind(
+            "storage.objects is not set, but some attachments were moved to an object store"
+        )
 
 
 def fix_for(problem: ObjectStoreProblem) -> str:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import aiohttp.connector
 
+from client.outgoing import tls_context
 from node.operator.directory import Directory
 from tests.support.certificates import Authority
 from tests.support.settings import write
@@ -16,6 +17,7 @@ def authority() -> Authority:
     """Returns the authority of this test process, whose aiohttp clients trust it from now on."""
     made = Authority(temporary_folder())
     aiohttp.connector._SSL_CONTEXT_VERIFIED.load_verify_locations(made.root)
+    tls_context().load_verify_locations(made.root)
     return made
 
 

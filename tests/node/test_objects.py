@@ -43,6 +43,7 @@ from tests.support.object_store import (
     SECRET_KEY,
     Prefix,
     Relay,
+    route,
     server,
     write_credentials,
 )
@@ -63,7 +64,7 @@ def name(raw: bytes) -> bytes:
 
 
 def mover_for(url: str, folder: Path, attachments: AttachmentStore) -> ObjectMover:
-    objects = ObjectStore(url, ACCESS_KEY, SECRET_KEY, "a node")
+    objects = ObjectStore(url, ACCESS_KEY, SECRET_KEY, "a node", route())
     return ObjectMover(attachments, objects, folder / "objects")
 
 
@@ -306,7 +307,7 @@ def test_documents_pass_through_a_proxy(tmp_path: Path) -> None:
     raw, prefix = random_bytes(LARGE_BYTES_MIN), server().new_prefix()
     with proxy_server(tmp_path) as proxy:
         account = proxy.publish(prefix.url), ACCESS_KEY, SECRET_KEY, "a node"
-        objects = ObjectStore(*account, proxy=proxy.url, proxy_credentials=CREDENTIALS)
+        objects = ObjectStore(*account, route(proxy.url, CREDENTIALS))
         with closing(objects):
             objects.check(may_claim=True)
             objects.write(name(raw), len(raw), [raw])
@@ -414,7 +415,9 @@ def test_a_backup_is_outdated_once_the_object_store_changes(tmp_path: Path) -> N
         record_backup(directory, 0, {})
         for prefix in (server().new_prefix(), server().new_prefix()):
             assert list(backup_warnings(directory)) == []
-            with closing(ObjectStore(prefix.url, ACCESS_KEY, SECRET_KEY, "a node")) as copied:
+            with closing(
+                ObjectStore(prefix.url, ACCESS_KEY, SECRET_KEY, "a node", route())
+            ) as copied:
                 copied.check(may_claim=True)
             with closing(mover_for(prefix.url, tmp_path, store)) as mover:
                 mover.check()

@@ -36,7 +36,7 @@ def certificate_for(
         x509.IPAddress(ip_address(name)) if name[0].isdigit() else x509.DNSName(name)
         for name in names
     ]
-    # Python rejects a chain without key usages and key identifiers.
+    # Python's own default context rejects a chain without key usages and key identifiers.
     usage = x509.KeyUsage(True, False, False, False, False, owner != "node", False, False, False)
     signer_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
     builder = (

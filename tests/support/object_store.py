@@ -24,6 +24,8 @@ import urllib3
 from minio import Minio
 from minio.error import MinioException
 
+from client.outgoing import failure_cause, tls_context
+from storage.objects import Route
 from storage.packs import LARGE_BYTES_MIN
 from testnet.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, until
@@ -233,3 +235,7 @@ def write_credentials(path: Path, secret_key: str = SECRET_KEY) -> Path:
 @cache
 def server() -> Server:
     return Server()
+
+
+def route(*proxy: str) -> Route:
+    return Route(tls_context(), failure_cause, *proxy)

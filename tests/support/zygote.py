@@ -300,12 +300,8 @@ def _run(caller: socket.socket, main: Callable[[list[str]], object]) -> NoReturn
             os.dup2(descriptor, stream)
             os.close(descriptor)
         os.chdir(folder)
-        authorities = os.environ.get("SSL_CERT_FILE")
         os.environ.clear()
         os.environ.update(environment)
-        if os.environ.get("SSL_CERT_FILE") != authorities:  # aiohttp reads it only on import.
-            connector: Any = sys.modules["aiohttp.connector"]
-            connector._SSL_CONTEXT_VERIFIED = connector._make_ssl_context(verified=True)
         time.tzset()
         sys.argv = ["medlock", *arguments]
         if PRELUDE in os.environ:

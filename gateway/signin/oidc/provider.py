@@ -17,6 +17,7 @@ import jwt
 import msgspec
 
 from chain.errors import Kind, MedlockError
+from client.outgoing import failure_cause, tls_context
 from client.proxy import DIRECT, Proxy, ProxyFailed
 from ledger.schema.identity import LeasedKind
 from node.operator.config import is_private_url
@@ -390,6 +391,7 @@ async def _fetch[T](
             allow_redirects=False,
             timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
             middlewares=(proxy.route,),
+            ssl=tls_context(),
         ) as response:
             is_oauth_error = form is not None and response.status // 100 == 4
             if response.status != HTTPStatus.OK and not is_oauth_error:
@@ -403,6 +405,6 @@ async def _fetch[T](
     except ProxyFailed as error:
         raise ProviderError(f"{error}; check [outgoing] in node.toml") from None
     except (aiohttp.ClientError, OSError) as error:
-        raise ProviderError(f"the request for {resource} failed ({type(error).__name__})") from None
+        raise ProviderError(f"the request for {resource} failed: {failure_cause(error)}") from None
     except msgspec.DecodeError, ValueError, RecursionError:
         raise ProviderError(f"the response to the request for {resource} is malformed") from None
