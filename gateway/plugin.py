@@ -220,7 +220,7 @@ def open_plugin(
                     config.gateway_epcis_grace_s * 1_000,
                 ),
                 patient_webhook=config.gateway_patient_webhook,
-                oidc=_oidc(config, proxy),
+                oidc=oidc_settings_of(config, proxy),
                 database=config.gateway_database,
                 time_zone=time_zone_of(config),
                 category_rules=category_rules_of(config),
@@ -245,12 +245,7 @@ def open_plugin(
             plugin.open_mllp(directory, config)
             opened.pop_all()
         return plugin
-    if config.replica_number:
-        raise InvalidSetting(
-            "this node is a replica, but runs no gateway",
-            why="its member would wait for it with every erasure",
-            fix="remove gateway.enabled from node.toml, and repeat medlock replica install",
-        )
+    check_needs_no_gateway(config)
     why = "keys/ has no service wallet" if config.gateway_enabled else "gateway.enabled is false"
     _LOG.warning(
         "running without a gateway (%s): erased data is deleted, but deletions are not attested",
@@ -259,6 +254,16 @@ def open_plugin(
     if config.hl7v2_listen is not None:
         _LOG.warning("the HL7 v2 port stays closed, because only a gateway can store messages")
     return GatewayPlugin(None, config.workers)
+
+
+def check_needs_no_gateway(config: NodeConfig) -> None:
+    """Raises `OperatorError` if a node with these settings cannot run without a gateway."""
+    if config.replica_number:
+        raise InvalidSetting(
+            "this node is a replica, but runs no gateway",
+            why="its member would wait for it with every erasure",
+            fix="remove gateway.enabled from node.toml, and repeat medlock replica install",
+        )
 
 
 def _time_zone_warnings(config: NodeConfig) -> list[NodeWarning]:
@@ -298,7 +303,9 @@ def category_rules_of(config: NodeConfig) -> CategoryRules:
     )
 
 
-def _oidc(config: NodeConfig, proxy: Proxy) -> OidcSettings | None:
+def oidc_settings_of(config: NodeConfig, proxy: Proxy) -> OidcSettings | None:
+    """Returns the identity provider's settings, if there is one. Raises `OperatorError` if the file
+    with the client's secret is unusable."""
     if config.oidc_issuer is None or config.oidc_client_id is None:
         return None
     secret = None

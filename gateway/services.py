@@ -24,6 +24,7 @@ from gateway.hl7v2.traffic import Traffic
 from gateway.hl7v2.withdrawals import Withdrawals
 from gateway.index.inbox import Inbox
 from gateway.index.inbox_names import InboxNames
+from gateway.index.inbox_overdue import OverdueEntries
 from gateway.index.outside_names import OutsideNames
 from gateway.index.rebuild import Rebuild
 from gateway.index.record_index import RecordIndex
@@ -60,6 +61,7 @@ from gateway.settings import GatewaySettings
 from gateway.signin.apps.connections import Connections
 from gateway.signin.oidc.id_source import IdSource
 from gateway.signin.oidc.sessions import StaffSessions
+from gateway.signin.oidc.staff import leased_staff
 from gateway.signin.staff_names import STAFF_NAMESPACE, ReaderIntroducer, StaffNames
 from node.operator.directory import STAFF_FILE, Directory
 
@@ -227,6 +229,7 @@ class Services:
         self.eraser.add_forget_hook(lambda *_: self.resources.forget_unfinished_writes())
         self.exports = Exports(chain.clock)
         self.inbox_flags = InboxFlags(self.resources)
+        self.overdue_entries = OverdueEntries(self.chain, self.inbox)
 
     def _build_hl7v2(self) -> None:
         self.intake = Intake(self.resources, self.message_history, self.repairs)
@@ -244,7 +247,10 @@ class Services:
         if (oidc := self.settings.oidc) is not None:
             id_key = self.vault.derive_for_ids(STAFF_IDS_KEY)
             id_source = IdSource(self.folder.parent, oidc)
-            id_source.check(self.chain)
+            has_staff = any(leased_staff(self.chain.state, self.chain.member))
+            id_source.check(has_staff=has_staff)
+            if has_staff:
+                id_source.record()
             self.staff_sessions = StaffSessions(
                 oidc, self.chain, self.staff_names, id_key, id_source, self.shared
             )

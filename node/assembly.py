@@ -27,7 +27,7 @@ from node.parts import Parts
 from node.validators.lost_quorum import Survivor
 from node.validators.sets import check_store
 from storage.protocols import Store
-from storage.votes import VoteStore
+from storage.votes import StoredVotes, VoteStore
 
 _LOG: Final = logging.getLogger("medlock.node")
 
@@ -50,6 +50,20 @@ def begin_chain(store: Store, genesis: Genesis) -> None:
         EMPTY_ROOT,
     )
     store.begin(header, GENESIS.encode(genesis), writes)
+
+
+def check_may_keep_less(store: Store, name: str, votes: StoredVotes) -> None:
+    """Raises `ValidatorKeepsAll` if the node `name` is known to be a validator."""
+    tip = store.tip()
+    assert tip is not None, "the store has no genesis block"
+    height = tip.header.height
+    # An outdated tip may still list this node as a validator, and it must be able to catch up.
+    if not height or votes.condition != "ok":
+        return
+    if votes.record is not None and VOTE_RECORD.decode(votes.record).height > height + 1:
+        return
+    if name in validators_of(store.state):
+        raise ValidatorKeepsAll
 
 
 def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> MemberNode:
@@ -85,11 +99,8 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     drift_ms = active.highest.timestamp_drift_ms_max
     tip = Tip(found.header, found.certificate, validators_of(parts.store.state))
     record = VOTE_RECORD.decode(stored.record) if stored.record is not None else None
-    # An outdated tip may still list this node as a validator, and it must be able to catch up.
-    height = tip.header.height
-    may_be_old = not height or stored.condition != "ok" or (record and record.height > height + 1)
-    if not parts.keeps_all and parts.name in tip.validators and not may_be_old:
-        raise ValidatorKeepsAll
+    if not parts.keeps_all:
+        check_may_keep_less(parts.store, parts.name, stored)
 
     def signer(validators: ValidatorSet) -> Callable[[Message], bytes] | None:
         public_key = validators.key(parts.name)

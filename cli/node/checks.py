@@ -1,39 +1,37 @@
 """The checks of a node's directory, for `medlock doctor` and `medlock config validate`.
 
 A check raises `OperatorError` for what the node could not start with or use, and returns warnings
-about the rest. It calls the functions that the node calls, and changes none of the node's data.
+about the rest. It calls the functions that the node calls, and changes none of the node's data. If
+it cannot, it adds to `Examination.skipped`: a node that passes all checks must start.
 """
 
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
-from chain.genesis import Member
-from cli.connection import base_url
+from cli.node.examination import Examination
+from cli.node.storage_checks import check_gateway_database, check_stores
 from client.files import read_bounded
+from client.proxy import DIRECT
 from gateway.backup import configured_files
 from gateway.core.operator_file import BYTES_MAX
 from gateway.hl7v2.credentials import Credentials
-from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, open_vault_key
-from gateway.plugin import category_rules_of, time_zone_of
+from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, is_unused, open_vault_key
+from gateway.plugin import category_rules_of, check_needs_no_gateway, oidc_settings_of, time_zone_of
 from gateway.signin.apps.registry import read_apps
+from gateway.signin.oidc.id_source import IdSource
 from gateway.signin.staff_names import read_names
-from ledger.queries import members
-from ledger.schema.identity import OrganizationEntry
 from node.api.auth.registered_keys import RegisteredKeys
 from node.api.server.listener import load_certificate, open_port
 from node.blocks.objects import connect, fix_for
 from node.health.warnings import NodeWarning
-from node.maintenance.inspection import unchanged_database
-from node.maintenance.versions import check_versions
 from node.operator.config import NodeConfig, split_address
-from node.operator.directory import SALVAGE_FILE, Directory, file_error
+from node.operator.directory import Directory, file_error
 from node.operator.errors import (
     OBJECT_ERRORS,
     ObjectsLeftBehind,
@@ -41,37 +39,16 @@ from node.operator.errors import (
     UnreadableConfig,
     store_error,
 )
-from node.operator.keys import SERVICE_WALLET, load_service_wallet, read_secret
+from node.operator.keys import load_service_wallet
 from node.operator.last_backup import backup_warnings
 from node.operator.proxy import outgoing_proxy
 from node.operator.safety import Installation, safety_warnings
 from node.process.disk_space import WARN_PERCENT, DiskSpace, disk_capacity
 from node.process.monitoring import metrics_authorizer
 from node.process.reload import tls_files
-from storage.disk import UnchangedDisk
 from storage.errors import ObjectStoreProblem, StoreProblem
-from storage.integrity import open_over
 
 _PRIVILEGED_PORTS: Final = range(1, 1_024)
-
-
-@dataclass(slots=True)
-class Examination:
-    """The results of the checks, and what earlier checks have learned for later ones."""
-
-    directory: Directory
-    config: NodeConfig
-    is_running: bool
-    errors: list[OperatorError] = field(default_factory=list)
-    warnings: list[NodeWarning] = field(default_factory=list)
-    me: str = ""
-    members: Sequence[Member | OrganizationEntry] = ()
-    certificate_expires_s: float | None = None
-
-    @property
-    def has_gateway(self) -> bool:
-        has_wallet = (self.directory.keys_path / SERVICE_WALLET).exists()
-        return self.config.gateway_enabled and has_wallet and self.directory.has_node()
 
 
 def examine(directory: Directory, config: NodeConfig) -> Examination:
@@ -133,9 +110,9 @@ def _keys(found: Examination) -> None:
         found.me = directory.load_keys(found.config).member
     if found.has_gateway or not directory.has_node():
         load_service_wallet(directory.keys_path, passphrase)
-    files = (directory.path / GATEWAY_FOLDER).glob("*")
-    is_new = all(path.name.startswith(SALVAGE_FILE) for path in files)
-    if found.has_gateway and (not is_new or (directory.keys_path / VAULT_KEY).exists()):
+    if not found.has_gateway:
+        return
+    if not is_unused(directory.path / GATEWAY_FOLDER) or (directory.keys_path / VAULT_KEY).exists():
         open_vault_key(directory.keys_path, passphrase, os.urandom, create=False)
 
 
@@ -157,6 +134,7 @@ def _object_store(found: Examination) -> Iterator[NodeWarning]:
     objects = connect(found.directory, found.config, found.me)
     if objects is None or not found.me:
         return
+    found.skipped.append("the object store's conditional uploads, which only a write can show")
     try:
         with closing(objects):
             objects.check()
@@ -171,12 +149,20 @@ def _object_store(found: Examination) -> Iterator[NodeWarning]:
 
 def _gateway_settings(found: Examination) -> None:
     config = found.config
-    if not config.gateway_enabled:
+    if not found.has_gateway:
+        check_needs_no_gateway(config)
+    if config.gateway_enabled:
+        time_zone_of(config)
+        category_rules_of(config)
+
+
+def _identity_provider(found: Examination) -> None:
+    if not found.config.gateway_enabled:
         return
-    time_zone_of(config)
-    category_rules_of(config)
-    if config.oidc_issuer is not None and config.oidc_client_secret_file is not None:
-        read_secret(config.oidc_client_secret_file, "oidc.client_secret_file")
+    settings = oidc_settings_of(found.config, DIRECT)
+    if settings is not None and found.has_gateway:
+        found.skipped.append("the identity provider, which only a sign-in contacts")
+        IdSource(found.directory.path, settings).check(has_staff=found.has_provided_staff)
 
 
 def _hl7v2_senders(found: Examination) -> None:
@@ -196,7 +182,10 @@ def _other_files(found: Examination) -> None:
 
 def _ports(found: Examination) -> None:
     config = found.config
-    if found.is_running or not found.directory.has_node():
+    if not found.directory.has_node():
+        return
+    if found.is_running:
+        found.skipped.append("the ports, which the node has open")
         return
     addresses = [config.api_listen, config.p2p_listen, config.metrics_listen]
     if found.has_gateway:
@@ -206,6 +195,8 @@ def _ports(found: Examination) -> None:
             # A service manager may give the node a privilege that this command lacks.
             if port not in _PRIVILEGED_PORTS or os.geteuid() == 0:
                 opened.enter_context(open_port(host, port))
+            else:
+                found.skipped.append(f"port {port}, which needs a privilege")
 
 
 def _disk(found: Examination) -> Iterator[NodeWarning]:
@@ -217,25 +208,9 @@ def _disk(found: Examination) -> Iterator[NodeWarning]:
         yield from space.warnings()
 
 
-def _chain(found: Examination) -> None:
-    """Opens a stopped node's store as the node would, and reads the members from it."""
-    directory = found.directory
-    if found.is_running or not directory.has_node():
-        return
-    genesis = directory.genesis()
-    if not directory.data_path.exists():
-        found.members = genesis.members
-    if directory.path.stat().st_uid != os.geteuid():
-        return  # The lock and the temporary files would belong to the wrong user.
-    with directory.lock(base_url(found.config)):
-        check_versions(directory, found.config)
-        if not directory.data_path.exists():
-            return
-        with (
-            unchanged_database(directory, directory.data_path) as pairs,
-            closing(open_over(pairs, directory.data_path, genesis.hash, UnchangedDisk())) as store,
-        ):
-            found.members = members(store.state)
+def _open_files(found: Examination) -> None:
+    if found.directory.has_node():
+        found.skipped.append("the limit on open files, which the service manager sets")
 
 
 def _safety(found: Examination) -> Iterator[NodeWarning]:
@@ -272,10 +247,13 @@ _CHECKS: Final[tuple[Callable[[Examination], Iterable[NodeWarning] | None], ...]
     _object_store,
     _gateway_settings,
     _hl7v2_senders,
-    _other_files,
     _ports,
+    _open_files,
     _disk,
-    _chain,
+    check_stores,
+    _identity_provider,
+    _other_files,
+    check_gateway_database,
     _safety,
     _backup,
 )

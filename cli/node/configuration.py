@@ -14,6 +14,7 @@ from node.health.warnings import NodeWarning
 from node.operator.config import SETTINGS, Loaded, load, load_file, variable
 from node.operator.database_url import DatabaseUrl
 from node.operator.directory import Directory
+from node.operator.errors import Exit, OperatorError
 from node.operator.hl7_senders import Sender
 lazy from cli.node.checks import examine
 
@@ -59,24 +60,31 @@ def validate(directory: Path | None, file: Path | None) -> None:
     it reads. Exits with code 3 if anything is invalid. Warnings do not change the exit code.
     """
     loaded = _load(directory, file)
-    warnings: list[NodeWarning] = []
+    warnings: list[NodeWarning | OperatorError] = []
+    skipped: list[str] = []
     if directory is not None:
         forbid_core_dumps()
         found = examine(Directory(directory), loaded.config)
         if found.errors:
-            raise found.errors[0]
-        warnings = found.warnings
+            error = found.errors[0]
+            error.exit_code = Exit.CONFIG  # A script needs one code for "would not start".
+            raise error
+        warnings, skipped = found.all_warnings(), found.skipped
     for warning in warnings:
         print_progress(f"Warning: {warning.code}: {warning.cause}; {warning.fix}")
     changed = sorted(name for name, origin in loaded.origins.items() if origin != "default")
-    print_document(
-        {
-            "valid": True,
-            "set": [SETTINGS[name].toml for name in changed],
-            "warnings": msgspec.to_builtins(warnings),
-        },
-        f"valid: {len(changed)} of {len(SETTINGS)} settings are set, the others use defaults",
-    )
+    lines = [f"valid: {len(changed)} of {len(SETTINGS)} settings are set, the others use defaults"]
+    if skipped:
+        lines.append(f"not checked: {'; '.join(skipped)}")
+    document = {
+        "valid": True,
+        "set": [SETTINGS[name].toml for name in changed],
+        "warnings": [
+            {"code": item.code, "cause": item.cause, "fix": item.fix} for item in warnings
+        ],
+        "skipped": skipped,
+    }
+    print_document(document, "\n".join(lines))
 
 
 def _load(directory: Path | None, file: Path | None) -> Loaded:

@@ -3,7 +3,6 @@
 import asyncio
 import os
 from collections.abc import Iterator
-from contextlib import closing
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final, Literal
@@ -14,19 +13,13 @@ from chain.errors import MedlockError
 from cli.arguments import node_directory
 from cli.connection import own_address, timeout_option
 from cli.error_mapping import explain
-from cli.node.checks import Examination, examine
+from cli.node.checks import examine
+from cli.node.examination import Examination
 from cli.node.status import fetch_status
 from cli.output import json_option, print_document
 from client.wallets.passphrase import forbid_core_dumps
-from gateway.backup import gateway_database
-from gateway.database import DatabaseProblem
-from gateway.database.engines import PostgresqlDatabase
-from gateway.database.keys import Keys
-from gateway.database.sqlite import DATABASE_FILE
-from gateway.keys.vault import GATEWAY_FOLDER, KEY_BYTES, VAULT_KEY
-from gateway.replicas.database import check_database
 from node.operator.directory import Directory
-from node.operator.errors import Exit, FileUnusable, OperatorError
+from node.operator.errors import Exit, OperatorError
 from node.operator.keys import SERVICE_WALLET
 
 _NEED_A_NODE: Final = ("readiness", "the clock against peers", "custodians")
@@ -62,7 +55,8 @@ def doctor(path: Path, timeout_s: float) -> int:
         return _report([_error(error)], ("everything else",))
     found = examine(directory, config)
     findings = list(map(_error, found.errors))
-    findings += [Finding("warning", item.code, item.cause, item.fix) for item in found.warnings]
+    for warning in found.all_warnings():
+        findings.append(Finding("warning", warning.code, warning.cause, warning.fix))
     if config.development:
         cause = "development is true, so the node accepts injected faults and gives fewer warnings"
         fix = "create production nodes with medlock init"
@@ -73,15 +67,11 @@ def doctor(path: Path, timeout_s: float) -> int:
             status = _status(found, timeout_s)
             findings += _reported(status, known={finding.code for finding in findings})
             skipped = () if "warnings" in status else _NEED_A_WALLET
-        elif found.errors:
-            skipped = ("the database", *skipped)
-        else:
-            _open_database(found)
     except MedlockError as error:
         problem = error if isinstance(error, OperatorError) else explain(error)
         if all(finding.code != problem.code for finding in findings):
             findings.append(Finding("warning", problem.code, problem.cause, problem.fix))
-    return _report(findings, skipped)
+    return _report(findings, (*found.skipped, *skipped))
 
 
 def _error(error: OperatorError) -> Finding:
@@ -102,34 +92,13 @@ def _reported(status: dict[str, Any], known: set[str]) -> Iterator[Finding]:
             yield Finding("warning", problem["code"], problem["cause"], problem["fix"])
 
 
-def _open_database(found: Examination) -> None:
-    """Connects to a stopped gateway's database, without creating one."""
-    directory, url = found.directory, found.config.gateway_database
-    has_key = (directory.keys_path / VAULT_KEY).exists()
-    has_file = (directory.path / GATEWAY_FOLDER / DATABASE_FILE).exists()
-    if not found.has_gateway:
-        return
-    if has_key and (url is not None or has_file):
-        with gateway_database(directory, found.config) as database:
-            database.ping()
-            with database.reading() as rows:
-                check_database(rows, found.config.replica_number)
-    elif url is not None:
-        # Before the first start there is no key, and this is the one call that needs none.
-        try:
-            with closing(PostgresqlDatabase(url.whole, Keys(os.urandom(KEY_BYTES)))) as empty:
-                empty.check_pages()
-        except DatabaseProblem as problem:
-            raise FileUnusable(problem.description, fix=problem.fix, origin=problem) from None
-
-
 def _report(findings: list[Finding], skipped: tuple[str, ...]) -> Exit:
     lines = []
     for finding in findings:
         lines.append(f"{finding.level} {finding.code}: {finding.cause}")
         lines.append(f"  fix: {finding.fix}")
     if skipped:
-        lines.append(f"not checked: {', '.join(skipped)}")
+        lines.append(f"not checked: {'; '.join(skipped)}")
     lines.append(f"{len(findings)} problem(s) found" if findings else "no problems found")
     document = {"ok": not findings, "findings": list(map(asdict, findings)), "skipped": skipped}
     print_document(document, "\n".join(lines))

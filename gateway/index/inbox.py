@@ -167,7 +167,8 @@ class Inbox:
         self._highest_number = 0
         self.cleared_recalls: dict[int, int] = {}
         """For each recall's search that has found nothing, the `last_number` at that time."""
-        self._revision = object()
+        self.revision = object()
+        """A new object after each change."""
         self.on_change: Callable[[], object] = lambda: None
         """Called in any thread after an entry has opened, closed or lost its content."""
         self._emptiness: tuple[object, bool] = (None, False)
@@ -183,7 +184,7 @@ class Inbox:
         shared.on_outside_change(self._note_change)
 
     def _note_change(self) -> None:
-        self._revision = object()
+        self.revision = object()
         self.on_change()
 
     def id_of(self, data: bytes) -> bytes:
@@ -191,7 +192,7 @@ class Inbox:
 
     def is_empty(self) -> bool:
         """Asks the database only after a change, so an empty inbox costs other work nothing."""
-        revision = self._revision
+        revision = self.revision
         if self._emptiness[0] is not revision:
             with self._database.reading() as rows:
                 is_empty = rows.one("SELECT 1 FROM rejected_goods LIMIT 1") is None
@@ -201,7 +202,7 @@ class Inbox:
     async def has_entries(self) -> bool:
         """Like `not is_empty()`, for the event loop."""
         revision, is_empty = self._emptiness
-        if revision is not self._revision:
+        if revision is not self.revision:
             is_empty = await self._chain.in_thread(self._is_empty_and_whole)
         return not is_empty
 
@@ -489,7 +490,7 @@ class Inbox:
     def about_anyone(self) -> list[bytes]:
         """Returns the newest entries that may concern any patient: the one about a loss of data,
         and those of which only the mark has survived."""
-        revision = self._revision
+        revision = self.revision
         if self._about_anyone[0] is not revision:
             # The follower can see a mark before its entry is stored.
             expected = {*rejections for rejections in tuple(self._being_added)}
@@ -512,6 +513,15 @@ class Inbox:
         """Returns the entries that follow `after`, oldest first."""
         follows = "mark.time_ms >= ? AND (mark.time_ms > ? OR mark.message > ?)"
         return self._places(follows, (after.time_ms, after.time_ms, after.id), limit, "ASC")
+
+    def count_before(self, time_ms: int) -> tuple[int, int | None]:
+        """Returns how many entries were opened before `time_ms`, and when the next one was."""
+        if self.is_empty():
+            return 0, None
+        count = "SELECT count(DISTINCT message) FROM rejected_goods WHERE time_ms < ?"
+        following = "SELECT min(time_ms) FROM rejected_goods WHERE time_ms >= ?"
+        with self._database.reading() as rows:
+            return rows.value(count, (time_ms,)), rows.value(following, (time_ms,))
 
     def unsearchable(self, limit: int) -> list[Place]:
         """Returns the newest entries of which nothing can tell what goods they name."""

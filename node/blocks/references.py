@@ -111,9 +111,8 @@ def catch_up_attachments(
     with all erasures. Given a transaction, `skipped` returns the attachments that are fetched only
     on demand. Call this before the node serves anything. Raises `OperatorError` if the attachment
     store has processed a block that contradicts the chain."""
+    check_same_history(store, attachments)
     position = attachments.position
-    if (reached := store.header(position.height)) is not None:
-        _check_history(position, reached)
     if skipped is None and attachments.has_remote:
         # The node now keeps everything, so it goes through all blocks again. The stored position
         # must stay, because it reveals content of blocks that the chain lacks.
@@ -133,6 +132,13 @@ def catch_up_attachments(
             raise store_error(lost)
         transactions = [BODY.decode(SIGNED.decode(raw).body) for raw in block.transactions]
         follow_block(attachments, block.header, transactions, results, skipped)
+
+
+def check_same_history(store: Store, attachments: AttachmentStore) -> None:
+    """Raises `OperatorError` if `attachments` has processed a block that contradicts `store`."""
+    position = attachments.position
+    if (reached := store.header(position.height)) is not None:
+        _check_history(position, reached)
 
 
 def _check_history(position: Position, header: Header) -> None:

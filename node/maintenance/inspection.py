@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from chain.errors import InvalidMessage
-from chain.genesis import Genesis
 from consensus.votes import VOTE_RECORD
 from ledger.schema.identity import PARAMETERS
 from node.blocks.objects import connect, fix_for
@@ -28,7 +27,8 @@ from storage.disk import UnchangedDisk
 from storage.errors import AttachmentDamaged, ObjectStoreProblem, StoreDamaged, StoreProblem
 from storage.integrity import open_over
 from storage.leveldb import LevelKeyValues
-from storage.votes import VoteStore
+from storage.protocols import Store
+from storage.votes import StoredVotes, VoteStore
 
 STEPS: Final = 256
 """The number of steps in which progress is reported while checking attachments for damage."""
@@ -54,7 +54,8 @@ def inspect_directory(
     """Checks the chain, vote record, checkpoint and attachments. With `deep`, also reads the whole
     of both databases, the keys and the contents of the attachments, and calls `progress` with the
     number of steps done, out of `STEPS`."""
-    chain = _chain(directory, directory.genesis(), deep=deep)
+    directory.genesis()  # Without it, nothing can be judged.
+    chain = _chain(directory, deep=deep)
     attachments = _attachments(directory, progress, deep=deep)
     found, warnings = attachments.found, []
     if chain.problem is None and found.get("height", 0) > chain.found.get("height", 0):
@@ -119,15 +120,39 @@ def unchanged_database(
         yield pairs
 
 
-def _chain(directory: Directory, genesis: Genesis, *, deep: bool) -> Part:
-    path = directory.data_path
-    if not path.exists():
+@contextmanager
+def unchanged_store(directory: Directory, *, deep: bool = False) -> Iterator[Store]:
+    """Opens a stopped node's blocks and state without changing them. Raises `StoreProblem`."""
+    path, genesis = directory.data_path, directory.genesis()
+    with (
+        unchanged_database(directory, path, deep=deep) as pairs,
+        closing(open_over(pairs, path, genesis.hash, UnchangedDisk())) as store,
+    ):
+        yield store
+
+
+@contextmanager
+def unchanged_attachments(directory: Directory, *, deep: bool = False) -> Iterator[AttachmentStore]:
+    """Opens a stopped node's attachments without changing them. Raises `StoreProblem`."""
+    path = directory.attachments_path
+    with (
+        unchanged_database(directory, path / "index", deep=deep) as pairs,
+        closing(AttachmentStore.open(path, lambda: 0, disk=UnchangedDisk(), pairs=pairs)) as opened,
+    ):
+        yield opened
+
+
+def unchanged_votes(directory: Directory) -> StoredVotes:
+    """Reads a stopped node's vote record without changing it."""
+    with closing(VoteStore(directory.votes_path, UnchangedDisk())) as votes:
+        return votes.load()
+
+
+def _chain(directory: Directory, *, deep: bool) -> Part:
+    if not directory.data_path.exists():
         return Part("chain", {}, None, "the node has not run yet")
     try:
-        with (
-            unchanged_database(directory, path, deep=deep) as pairs,
-            closing(open_over(pairs, path, genesis.hash, UnchangedDisk())) as store,
-        ):
+        with unchanged_store(directory, deep=deep) as store:
             tip = store.tip()
             assert tip is not None, "the store has no genesis block"
             changes = store.lineage(tip.header.height + 1)
@@ -151,8 +176,7 @@ def _chain(directory: Directory, genesis: Genesis, *, deep: bool) -> Part:
 
 
 def _votes(directory: Directory) -> Part:
-    with closing(VoteStore(directory.votes_path, UnchangedDisk())) as votes:
-        stored = votes.load()
+    stored = unchanged_votes(directory)
     if stored.condition != "ok":
         return Part(
             "votes",
@@ -183,12 +207,7 @@ def _attachments(directory: Directory, progress: Callable[[int], None], *, deep:
     if not sizes:
         return Part("attachments", found, None, "the node has not run yet")
     try:
-        with (
-            unchanged_database(directory, source / "index", deep=deep) as pairs,
-            closing(
-                AttachmentStore.open(source, lambda: 0, disk=UnchangedDisk(), pairs=pairs)
-            ) as attachments,
-        ):
+        with unchanged_attachments(directory, deep=deep) as attachments:
             found["height"] = attachments.position.height
             missing = found["missing"] = attachments.missing
             found["contents"] = "hashed" if deep else "not read; use --deep to hash them"

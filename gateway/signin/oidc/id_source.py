@@ -11,9 +11,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from client.files import write_atomically
-from gateway.core.chain import Chain
 from gateway.signin.oidc.provider import OidcSettings
-from gateway.signin.oidc.staff import leased_staff
 from node.operator.errors import FileUnusable, InvalidSetting
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -35,11 +33,12 @@ class IdSource:
         self._source = _Source(settings.issuer, settings.subject_claim, settings.client_id)
         self._content = msgspec.json.encode(self._source)
 
-    def check(self, chain: Chain) -> None:
-        """Raises `OperatorError` if the settings could give staff new IDs."""
+    def check(self, *, has_staff: bool) -> None:
+        """Raises `OperatorError` if the settings could give staff new IDs. `has_staff` says whether
+        the chain has staff who signed in through a provider."""
         recorded = self._read()
         if recorded is None:
-            if not any(leased_staff(chain.state, chain.member)):
+            if not has_staff:
                 return
             # Staff who got their IDs before there was a file got them from the default claim.
             recorded = replace(self._source, subject_claim="sub")
@@ -56,7 +55,6 @@ class IdSource:
                         f"new ones (see docs/reference/sign-in.md), {self._confirmation()}"
                     ),
                 )
-        self.record()
 
     def record(self) -> None:
         """Saves the settings, unless they are saved. A failure must not keep staff from their work,

@@ -17,6 +17,7 @@ from gateway.signin.oidc.id_source import IdSource
 from gateway.signin.oidc.lapses import LapsedLeases
 from gateway.signin.oidc.provider import CACHE_S, RESPONSE_BYTES_MAX, OidcSettings
 from gateway.signin.oidc.sessions import SESSION_MS, TICKET_MS
+from gateway.signin.oidc.staff import leased_staff
 from ledger.access import patient_queries
 from ledger.schema.consent import AccessRequest
 from ledger.schema.identity import SIGNING_KEYS_MAX, LeaseDelegate
@@ -410,7 +411,8 @@ async def test_settings_that_give_staff_new_ids_are_refused(
     file = directory / "staff-ids.json"
 
     def start(**changes: Any) -> None:
-        IdSource(directory, replace(oidc, **changes)).check(chain)
+        source = IdSource(directory, replace(oidc, **changes))
+        source.check(has_staff=any(leased_staff(chain.state, chain.member)))
 
     start(client_id="mistyped")
     start()
@@ -442,13 +444,18 @@ async def test_staff_who_signed_in_before_the_settings_were_recorded_keep_their_
     harness: Harness, browser: Browser, oidc: OidcSettings, tmp_path: Path
 ) -> None:
     await browser.sign_in()
-    chain, directory = harness.a.gateway.chain, tmp_path / "hospital-a"
-    (directory / "staff-ids.json").unlink()
+    gateway = harness.a.gateway
+    (tmp_path / "hospital-a" / "staff-ids.json").unlink()
+
+    def start(**changes: Any) -> None:
+        gateway.settings = replace(gateway.settings, oidc=replace(oidc, **changes))
+        gateway._build_staff_sign_in()
+
     with pytest.raises(InvalidSetting, match=r"oidc\.subject_claim"):
-        IdSource(directory, replace(oidc, subject_claim="oid")).check(chain)
-    IdSource(directory, oidc).check(chain)
+        start(subject_claim="oid")
+    start()
     with pytest.raises(InvalidSetting, match=r"oidc\.client_id"):
-        IdSource(directory, replace(oidc, client_id="new")).check(chain)
+        start(client_id="new")
 
 
 async def test_sign_in_keeps_the_real_clock_when_a_network_skips_time(

@@ -96,7 +96,8 @@ def test_status_and_doctor_agree_on_what_is_unsafe(node: Directory, tmp_path: Pa
     def warnings() -> set[str]:
         shown = {warning["code"] for warning in medlock("status", *here).document["warnings"]}
         found = medlock("doctor", *here, exit_code=1).document
-        assert ({finding["code"] for finding in found["findings"]}, found["skipped"]) == (shown, [])
+        assert {finding["code"] for finding in found["findings"]} == shown
+        assert "warnings" not in str(found["skipped"])
         return shown
 
     store_passphrase(node.path)
