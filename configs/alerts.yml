@@ -66,6 +66,13 @@ groups:
           summary: "{{ $labels.consumer }} on {{ $labels.instance }} is {{ $value }} blocks behind."
           description: Searches, key grants or erasures are delayed. Check the database's load.
 
+      - alert: MedlockHl7v2Failing
+        expr: increase(medlock_hl7v2_messages_total{outcome=~"error|rejected"}[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has not accepted messages from {{ $labels.sender }}."
+          description: Run medlock status to see the causes, and have someone check the inbox.
+
       - alert: MedlockCertificateExpiring
         expr: medlock_api_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: warning }

@@ -51,6 +51,7 @@ def warnings(services: Services) -> Iterator[NodeWarning]:
         yield SUPERSEDED
     yield from services.replicas.overview.warnings()
     yield from services.share_granter.warnings()
+    yield from services.overdue_entries.warnings()
     if len(services.failures):
         cause = "the gateway has failed to process some actions on the chain and keeps retrying"
         yield NodeWarning("gateway.failures", cause, "see gateway.failures in medlock status")

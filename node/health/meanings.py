@@ -122,6 +122,10 @@ WARNINGS: Final[Mapping[WarningCode, str]] = {
         "[Repair it](docs/reference/gateway.md#repair-a-damaged-row)."
     ),
     "gateway.failures": "The gateway has failed to process actions on the chain, and retries them.",
+    "gateway.inbox": (
+        "An entry has waited in [the inbox](docs/inbox.md) for over a day. A record may lack what "
+        "was sent, such as a critical result."
+    ),
     "gateway.key_shares": (
         "This member is a key custodian, and another member gave it a wrong share."
     ),

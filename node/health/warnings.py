@@ -37,6 +37,7 @@ WarningCode = Literal[
     "emergency.review_overdue",
     "erasure.withheld",
     "gateway.failures",
+    "gateway.inbox",
     "gateway.local_log",
     "gateway.service_key",
     "gateway.webhook",

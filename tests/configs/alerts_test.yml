@@ -116,3 +116,13 @@ tests:
       - expr: *firing
         eval_time: 100m
         exp_samples: [{ labels: '{alertname="MedlockBackupOld"}', value: 1 }]
+  # Silent for accepted messages and old errors.
+  - interval: 1m
+    input_series:
+      - { series: 'medlock_hl7v2_messages_total{outcome="accepted"}', values: 0+1x120 }
+      - { series: 'medlock_hl7v2_messages_total{outcome="error"}', values: 2x90 3x30 }
+    promql_expr_test:
+      - *silent
+      - expr: *firing
+        eval_time: 100m
+        exp_samples: [{ labels: '{alertname="MedlockHl7v2Failing"}', value: 1 }]

@@ -9,6 +9,7 @@ import pytest
 
 from testnet.transcript import Shell, console_blocks
 from tests.network.transcript import ROOT, document_shell
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 BLOCKS = console_blocks((ROOT / "docs" / "inbox.md").read_text("utf-8"))
@@ -79,3 +80,18 @@ def test_a_stored_message_says_so_and_stays_until_it_is_dismissed(shell: Shell) 
     assert "it is already stored" in shell.run(f"medlock inbox retry {entry} --as doctor")
     shell.run(f"medlock inbox dismiss {entry} --as doctor")
     assert shell.run("medlock inbox list --as doctor") == "the inbox is empty\n"
+
+
+def test_an_entry_that_waits_over_a_day_is_a_warning_until_it_is_settled(shell: Shell) -> None:
+    def warning() -> str:
+        status = json.loads(shell.run("medlock status --as hospital-a --json"))
+        causes = {found["code"]: found["cause"] for found in status["warnings"]}
+        return causes.get("gateway.inbox", "")
+
+    message = (SAMPLES / "bob.hl7").read_bytes().replace(b"Ames^Bob", b"Ames^Tim")
+    entry = entry_for(shell, message, "AE")
+    shell.run("medlock testnet advance 25h")
+    until(warning, "the warning")
+    assert warning().startswith("1 entry has waited in the inbox for over a day")
+    shell.run(f"medlock inbox dismiss {entry} --as hospital-a-administrator")
+    until(lambda: not warning(), "the warning to end")
