@@ -92,6 +92,10 @@ class BlockingClient:
         if not self._blocks:  # Concurrent tasks can leave their blocks in any order.
             await self._entered.pop_all().aclose()
 
+    def forget_connection(self) -> None:
+        """Makes the next call connect anew, without the keys and writes that it remembers."""
+        vars(self).pop("_client", None)
+
     @cached_property
     def _client(self) -> WalletClient:
         self._check()

@@ -55,7 +55,7 @@ def _milliseconds(duration: timedelta | float) -> int:
     raise InvalidArgument(
         f"cannot advance the clocks by {duration!r}",
         why="block time never goes back",
-        fix="pass a positive timedelta or number of seconds; to go back, start a new network",
+        fix="pass a positive timedelta or number of seconds; to go back, revert to a snapshot",
     )
 
 

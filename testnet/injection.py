@@ -193,9 +193,15 @@ async def start(
 
 async def describe(testnet: Testnet) -> list[str]:
     """Returns a line for each active fault."""
+    async with network.Connections(testnet) as connections:
+        return await describe_through(testnet, connections)
+
+
+async def describe_through(testnet: Testnet, connections: network.Connections) -> list[str]:
+    """Works like `describe`, with connections that stay open."""
     lines = describe_known(testnet)
     names = [node.name for node in testnet.nodes]
-    answers = await asyncio.gather(*(_loses_response(testnet, name) for name in names))
+    answers = await asyncio.gather(*(_loses_response(testnet, connections, name) for name in names))
     for name, loses_response in zip(names, answers, strict=True):
         if loses_response:
             lines.append(will_lose_response(name))
@@ -339,12 +345,11 @@ async def _send(
     await asyncio.gather(*calls)
 
 
-async def _loses_response(testnet: Testnet, name: str) -> bool:
+async def _loses_response(testnet: Testnet, connections: network.Connections, name: str) -> bool:
     if _state(testnet, name) != "running":
         return False
     try:
-        async with network.operating(testnet, name) as transport:
-            response = await transport.call(Request("GET", _PATH))
+        faults = await connections.get(name, _PATH)
     except ApiError:
         return False  # The node accepts no faults, or is reported as not responding.
-    return bool(response.document()["lose_response"])
+    return bool(faults["lose_response"])

@@ -6,12 +6,13 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, Self, TypeAlias
+from weakref import WeakSet
 
 from chain.validators import quorum
 from client.api import Client
@@ -20,7 +21,7 @@ from client.wallet_client import connect
 from client.wallets.wallet import Wallet
 from node.health.condition import RECOVERING
 from node.operator.errors import InvalidArgument, NetworkNotReady, NodeNotRunning, NoTestnet
-from testnet import clocks, injection, network, processes
+from testnet import clocks, injection, network, processes, snapshots
 from testnet.blocking import BlockingClient, LoopThread, block
 from testnet.creation import Settings, make_testnet
 from testnet.faults import SlowLink, load_faults, log_time
@@ -64,12 +65,14 @@ class LocalNetwork:
         self._path = None if path is None else Path(path).absolute()
         self._cleanup = ExitStack()
         self._clients: LoopThread | None = None
+        self._opened: WeakSet[BlockingClient] = WeakSet()
 
     def __enter__(self) -> Self:
         try:
             if self._path is None:
                 self._path = self._cleanup.enter_context(temporary_directory())
             testnet = make_testnet(self._path, self._settings)
+            testnet.no_samples_path.touch()
             self._cleanup.enter_context(owned(testnet))
             check_counts(self._replicas, testnet)
             block(network.await_ready(testnet, self._start(self.names), lambda _: None))
@@ -164,7 +167,9 @@ class LocalNetwork:
         if self._clients is None:
             self._clients = self._cleanup.enter_context(closing(LoopThread()))
         opening = partial(connect, at.api, wallet, self.genesis, timeout_s=timeout_s)
-        return BlockingClient(opening, self._clients, partial(self._check_running, at.name))
+        client = BlockingClient(opening, self._clients, partial(self._check_running, at.name))
+        self._opened.add(client)
+        return client
 
     def new_patient(self, hospital: str = "hospital-a", **elements: Any) -> Patient:
         """Registers a patient, and waits until every node that `hospital` can reach knows them.
@@ -266,7 +271,7 @@ class LocalNetwork:
 
     def advance_time(self, duration: timedelta | float) -> None:
         """Moves the clocks of all nodes forward by `duration`, which may be in seconds, and commits
-        a block at the new time. Every node must be running. Nothing turns the clocks back."""
+        a block at the new time. Every node must be running. Only `revert` goes back."""
         self._check_running(*self.names)
         self._check_quorum(self.names)
         block(clocks.advance(self._testnet, duration))
@@ -277,6 +282,48 @@ class LocalNetwork:
         self.heal()
         if stopped := [name for name in self.names if not self._is_running(name)]:
             self.restart(*stopped)
+        self.wait_for_agreement()
+
+    # Snapshots.
+
+    def snapshot(self, name: str | None = None) -> str:
+        """Saves the state of all nodes, and returns its name for `revert`. The nodes restart, so
+        their tokens end. No fault may be active."""
+        if name is None:
+            name = snapshots.unused_name(self._testnet)
+        snapshots.check_new(self._testnet, name)
+        with self._stopped(settles=True):
+            snapshots.save(self._testnet, name)
+        return name
+
+    def revert(self, name: str) -> None:
+        """Returns the ledger, the wallets and the clocks to a snapshot, which can be used again.
+        The nodes restart at the same addresses, so their tokens end. No fault may be active."""
+        snapshots.check_known(self._testnet, name)
+        with self._stopped(settles=False):
+            snapshots.restore(self._testnet, name)
+        for client in self._opened:
+            client.forget_connection()
+
+    @contextmanager
+    def _stopped(self, *, settles: bool) -> Iterator[None]:
+        """Stops the nodes for the duration of the block. A network that is down stays down."""
+        if all(self._state(name) == "stopped" for name in self.names):
+            yield
+            return
+        if faults := block(injection.describe(self._testnet)):
+            raise NetworkNotReady(
+                f"a fault is active: {'; '.join(faults)}",
+                why="all nodes must stop and start together, which would end the fault",
+                fix="call reset() first, or run medlock testnet heal and restart the nodes that "
+                "are down",
+            )
+        if settles:
+            self.wait_for_agreement()
+        network.stop_nodes(self._testnet)
+        yield
+        block(network.await_ready(self._testnet, self._start(self.names), lambda _: None))
+        self._await_links()
         self.wait_for_agreement()
 
     # Waiting.

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any, Final
@@ -106,8 +106,15 @@ def kill_started(started: dict[str, subprocess.Popen[bytes]]) -> None:
 
 
 def stop_all(testnet: Testnet) -> list[str]:
-    """Stops all nodes, killing any that do not exit in time, and gives up their ports. Returns the
-    nodes that were running."""
+    """Stops all nodes like `stop_nodes`, and gives up their ports and faults."""
+    ran = stop_nodes(testnet)
+    release(testnet.path)
+    forget_faults(testnet)
+    return ran
+
+
+def stop_nodes(testnet: Testnet) -> list[str]:
+    """Stops all nodes, killing any that do not exit in time. Returns those that were running."""
     directories = {node.name: testnet.directory(node.name) for node in testnet.nodes}
     ran = [name for name, directory in directories.items() if directory.running() is not None]
     for name in ran:
@@ -116,8 +123,6 @@ def stop_all(testnet: Testnet) -> list[str]:
     for name in ran:
         if not wait_until(lambda name=name: directories[name].running() is None, END_S):  # type: ignore[misc]
             kill(directories[name])
-    release(testnet.path)
-    forget_faults(testnet)
     return ran
 
 
@@ -152,7 +157,7 @@ async def await_api(testnet: Testnet, started: dict[str, subprocess.Popen[bytes]
     `NetworkNotReady` or `CannotListen` if one of them exits or takes too long."""
     deadline_s = time.monotonic() + READY_S
     for name, process in started.items():
-        while (await _node_status(testnet, testnet.node(name))).height is None:
+        while (await node_statuses(testnet, [name]))[0].height is None:
             if process.poll() is not None:
                 raise _start_failure(testnet, name, process.returncode)
             if time.monotonic() >= deadline_s:
@@ -190,8 +195,8 @@ async def await_ready(
 
 async def node_statuses(testnet: Testnet, names: Sequence[str] | None = None) -> list[NodeStatus]:
     """Returns the status of the nodes in `names` (default: all), querying them concurrently."""
-    nodes = testnet.nodes if names is None else [testnet.node(name) for name in names]
-    return list(await asyncio.gather(*(_node_status(testnet, node) for node in nodes)))
+    async with Connections(testnet) as connections:
+        return await connections.statuses(names)
 
 
 async def await_agreement(
@@ -238,6 +243,39 @@ async def operating(
         )
 
 
+class Connections(AsyncExitStack):
+    """Connects to each node of `testnet` on first use, and stays signed in until it is closed."""
+
+    def __init__(self, testnet: Testnet) -> None:
+        super().__init__()
+        self._testnet = testnet
+        self._transports: dict[str, Transport] = {}
+
+    async def get(self, name: str, path: str) -> dict[str, Any]:
+        """Returns a node's JSON response. Raises `ApiError`."""
+        if name not in self._transports:
+            self._transports[name] = await self.enter_async_context(operating(self._testnet, name))
+        response = await self._transports[name].call(Request("GET", path))
+        document: dict[str, Any] = response.document()
+        return document
+
+    async def statuses(self, names: Sequence[str] | None = None) -> list[NodeStatus]:
+        """Returns the status of the nodes in `names` (default: all), querying them concurrently."""
+        nodes = self._testnet.nodes if names is None else map(self._testnet.node, names)
+        return list(await asyncio.gather(*map(self._status, nodes)))
+
+    async def _status(self, node: TestnetNode) -> NodeStatus:
+        state, running = process_state(self._testnet.directory(node.name))
+        if running is None or state != "running":
+            return NodeStatus(node, running.pid if running else None, state, None, None)
+        try:
+            document = await self.get(node.name, "/v1/status")
+        except ApiError:
+            return NodeStatus(node, running.pid, "unreachable", None, None)
+        position = (document[field] for field in ("height", "block_hash", "view", "primary"))
+        return NodeStatus(node, running.pid, state, *position)
+
+
 def node_api(testnet: Testnet, name: str) -> tuple[str, OwnCertificate | None]:
     """Returns a node's URL and its certificate, if any. A running node's own URL takes precedence,
     because its settings may have changed since the network was created."""
@@ -265,19 +303,6 @@ async def _is_ready(session: aiohttp.ClientSession, testnet: Testnet, name: str)
             )
     except aiohttp.ClientError, TimeoutError:
         return False
-
-
-async def _node_status(testnet: Testnet, node: TestnetNode) -> NodeStatus:
-    state, running = process_state(testnet.directory(node.name))
-    if running is None or state != "running":
-        return NodeStatus(node, running.pid if running else None, state, None, None)
-    try:
-        async with operating(testnet, node.name) as transport:
-            document = (await transport.call(Request("GET", "/v1/status"))).document()
-    except ApiError:
-        return NodeStatus(node, running.pid, "unreachable", None, None)
-    position = (document[field] for field in ("height", "block_hash", "view", "primary"))
-    return NodeStatus(node, running.pid, state, *position)
 
 
 def _start_failure(testnet: Testnet, name: str, returncode: int) -> OperatorError:

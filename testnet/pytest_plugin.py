@@ -52,7 +52,7 @@ def medlock_network(request: pytest.FixtureRequest) -> Iterator[LocalNetwork]:
     yield shared
     is_reusable = False
     try:
-        # Nothing turns the clocks back.
+        # Only the test's own revert turns the clocks back.
         if not advanced_ms(load_testnet(shared.path)):
             shared.reset()
             is_reusable = True

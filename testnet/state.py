@@ -109,6 +109,11 @@ class Testnet:
         return self.path / WALLETS
 
     @property
+    def no_samples_path(self) -> Path:
+        """The file that exists if the network is not meant to have the sample data."""
+        return self.path / "no-samples"
+
+    @property
     def genesis(self) -> Path:
         return self.path / "genesis.json"
 

@@ -35,7 +35,7 @@ def advance(duration: timedelta, path: Path) -> None:
     """Move the clocks of all nodes forward, for example by 4h or 30d.
 
     Commits a block at the new time, so consents and emergencies expire. Every node must be running.
-    Nothing turns the clocks back. Sign-in and certificates keep the real time.
+    Only `revert` turns the clocks back. Sign-in and certificates keep the real time.
     """
     advanced_ms = asyncio.run(clocks.advance(load_testnet(path), duration))
     LocalNetwork(path=path).wait_for_agreement()

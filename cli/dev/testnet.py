@@ -21,15 +21,16 @@ from cli.dev.demo import demo
 from cli.dev.environment import env
 from cli.dev.faults import COMMANDS as FAULT_COMMANDS
 from cli.dev.faults import milliseconds
+from cli.dev.ps import ps
 from cli.dev.sample_users import HOSPITAL, link_as
 from cli.dev.samples import load_samples
+from cli.dev.snapshots import revert, snapshot
 from cli.output import (
     Bar,
     json_option,
     print_document,
     print_line,
     print_progress,
-    table,
     wants_json,
 )
 from ledger.switch import RETIRED_RELEASE
@@ -62,7 +63,7 @@ from testnet.upgrade import needs_upgrade, upgrade
 
 FOLLOW_POLL_S: Final = 0.2
 
-testnet = click.Group("testnet", [advance, demo, env, *FAULT_COMMANDS])
+testnet = click.Group("testnet", [advance, demo, env, ps, revert, snapshot, *FAULT_COMMANDS])
 
 
 @testnet.command()
@@ -160,11 +161,13 @@ def up(  # noqa: PLR0913 - one parameter per option
         network = _start_replicas(network, counts, {})
         _show(network, asyncio.run(node_statuses(network)))
         return
+    if no_samples:
+        network.no_samples_path.touch()
     _remove_faults(network)
     started: dict[str, subprocess.Popen[bytes]] = {}
     try:
         started = start(network, names)
-        _bring_up(network, started, samples=not no_samples)
+        _bring_up(network, started)
         network = _start_replicas(network, counts, started)
         statuses = _await_same_block(network)
     except BaseException:
@@ -175,15 +178,6 @@ def up(  # noqa: PLR0913 - one parameter per option
         _show(network, statuses)
     else:
         _run_in_foreground(network, started, statuses)
-
-
-@testnet.command()
-@testnet_directory
-@json_option
-def ps(path: Path) -> None:
-    """List the nodes with their state, address, block, view and primary, and then any faults."""
-    network = load_testnet(path)
-    _print_nodes(asyncio.run(node_statuses(network)), asyncio.run(injection.describe(network)))
 
 
 @testnet.command()
@@ -296,15 +290,15 @@ def _remove_faults(network: Testnet) -> None:
         processes.resume(network.directory(node.name))
 
 
-def _bring_up(
-    network: Testnet, started: dict[str, subprocess.Popen[bytes]], *, samples: bool
-) -> None:
+def _bring_up(network: Testnet, started: dict[str, subprocess.Popen[bytes]]) -> None:
     total = len(network.nodes)
     with Bar(f"Waiting for {total} nodes", total) as bar:
         asyncio.run(await_ready(network, started, bar.to))
-    if samples and _highest_block(network) == 0:
+    if network.no_samples_path.exists():
+        return
+    if _highest_block(network) == 0:
         asyncio.run(load_samples(network))
-    elif samples and not network.directory(HOSPITAL).demo_path.exists():
+    elif not network.directory(HOSPITAL).demo_path.exists():
         print_progress(
             "The sample data is missing or incomplete, and only a new network can load it. To "
             f"start over, first run: {_program_name()} testnet down --purge --dir {network.path}"
@@ -395,28 +389,6 @@ def _program_name() -> str:
     if program.name == "__main__.py":
         return "python -m medlock"
     return str(program.relative_to(Path.cwd()) if program.is_relative_to(Path.cwd()) else program)
-
-
-def _print_nodes(statuses: list[NodeStatus], faults: list[str]) -> None:
-    titles = ("node", "role", "pid", "state", "api", "mllp", "height", "block", "view", "primary")
-    rows = [
-        (
-            status.node.name,
-            status.node.role,
-            status.pid or "-",
-            status.state,
-            status.node.api,
-            status.node.mllp or "-",
-            "-" if status.height is None else status.height,
-            (status.block_hash or "-")[:16],
-            "-" if status.view is None else status.view,
-            status.primary or "-",
-        )
-        for status in statuses
-    ]
-    lines = [table(titles, rows), *(f"fault: {fault}" for fault in faults)]
-    nodes = [status.document() for status in statuses]
-    print_document({"nodes": nodes, "faults": faults}, "\n".join(lines))
 
 
 def _check_same(

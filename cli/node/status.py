@@ -1,6 +1,7 @@
 """`medlock status`, `peers`, `why-stalled` and `node evidence`: report on a running node."""
 
 import asyncio
+from functools import partial
 from http import HTTPStatus
 from typing import Annotated, Any, Final
 
@@ -24,8 +25,11 @@ from cli.output import (
     print_document,
     table,
 )
+from cli.watching import show, watch_option
 from client import endpoints
+from client.api import Client
 from client.errors import ApiError
+from client.models.node import PeerList
 from client.transport import Request, unusable
 from client.wallets.wallet import Wallet
 from client.wire import BEHIND
@@ -36,6 +40,13 @@ _REBUILD_STAGES: Final = {
     "records": "indexing the patients' records (step 2 of 2)",
     "refresh": "indexing all records again",
 }
+_DETAILS: Final = (
+    *("genesis_hash", "block_hash", "state_root", "timestamp_ms", "view", "quorum"),
+    *("epcis_policy", "epcis_visibility", "tables", "consumers"),
+)
+"""The fields that only --all shows."""
+_ALWAYS_SHOWN: Final = ("reasons", "warnings", "height")
+_WATCH_TIMEOUT_S: Final = 3.0
 _READY: Final = "/readyz"
 
 
@@ -60,7 +71,7 @@ class _Network(msgspec.Struct):
 
 @click.command()
 @click.option("--wait", is_flag=True, help="Wait up to --timeout for the node to become ready.")
-@click.option("--all", "shows_all", is_flag=True, help="Also show tables and block consumers.")
+@click.option("--all", "shows_all", is_flag=True, help="Also show hashes and other details.")
 @connection_options
 @json_option
 def status(*, options: ConnectionOptions, wait: bool, shows_all: bool) -> int:
@@ -139,6 +150,7 @@ def _print_status(document: dict[str, Any], *, shows_all: bool) -> None:
     shown |= {name: _short(value) for name, value in document.items()}
     shown["reasons"] = _reasons(document)
     shown["warnings"] = _reasons(document, "warnings")
+    shown["last_block"] = format_time(document["timestamp_ms"])
     shown["rules"] = _rules(document["rules"])
     shown["tables"] = _tables(document)
     shown["disk"] = _disk(document.get("disk"))
@@ -152,11 +164,18 @@ def _print_status(document: dict[str, Any], *, shows_all: bool) -> None:
             shown["gateway"]["hl7v2"] = {name: _sender(report) for name, report in senders.items()}
         if progress := shown["gateway"].pop("rebuild", None):
             shown["gateway"]["rebuild"] = rebuild_text(progress)
-        if not shows_all:
-            shown["gateway"].pop("consumers", None)
-    if not shows_all:
-        del shown["tables"]
-    print_document(document, lines(shown))
+    print_document(document, lines(shown if shows_all else _brief(shown)))
+
+
+def _brief(fields: dict[str, Any]) -> dict[str, Any]:
+    """Returns `fields` without the details, and without what is empty or zero, at any depth."""
+    brief = {}
+    for name, field in fields.items():
+        value = _brief(field) if isinstance(field, dict) else field
+        has_content = isinstance(value, bool) or (value and value != "-")
+        if name in _ALWAYS_SHOWN or (has_content and name not in _DETAILS):
+            brief[name] = value
+    return brief
 
 
 def rebuild_text(progress: dict[str, Any]) -> str:
@@ -169,7 +188,9 @@ def rebuild_text(progress: dict[str, Any]) -> str:
     return text
 
 
-def _sender(report: dict[str, Any]) -> dict[str, Any]:
+def _sender(report: dict[str, Any]) -> dict[str, Any] | str:
+    if not any(report["counts"].values()):
+        return "no messages since the start"
     return {
         "last_message": format_time(report["last_message_ms"]),
         "messages": ", ".join(f"{name} {count}" for name, count in report["counts"].items()),
@@ -182,11 +203,30 @@ def _sender(report: dict[str, Any]) -> dict[str, Any]:
 
 
 @click.command()
+@watch_option
 @connection_options
 @json_option
-def peers(options: ConnectionOptions) -> None:
-    document = resolve(options).call(lambda api: api.get(endpoints.PEERS))
-    text = column_table(
+def peers(*, options: ConnectionOptions, watches: bool) -> None:
+    resolve(options).call(partial(_show_peers, watches=watches))
+
+
+async def _show_peers(api: Client, *, watches: bool) -> None:
+    async def look() -> tuple[object, str]:
+        document = await api.get(endpoints.PEERS)
+        return document, _peer_table(document)
+
+    async def look_briefly() -> tuple[object, str]:
+        # The client's retries would leave an old table on the screen as if it were current.
+        try:
+            return await asyncio.wait_for(look(), _WATCH_TIMEOUT_S)
+        except TimeoutError:
+            return {"peers": None}, "the node does not respond"
+
+    await show(look_briefly if watches else look, watches=watches)
+
+
+def _peer_table(document: PeerList) -> str:
+    return column_table(
         document["peers"],
         member="member",
         connected=lambda peer: "cut" if peer["cut"] else "yes" if peer["connected"] else "no",
@@ -198,7 +238,6 @@ def peers(options: ConnectionOptions) -> None:
         disk=lambda peer: _disk(peer["disk"]),
         last_error=lambda peer: peer["last_error"] or "-",
     )
-    print_document(document, text)
 
 
 @click.command()

@@ -24,12 +24,12 @@ def load_batch_verifier(path: Path = LIBRARY) -> BatchVerifier | None:
     """Loads the batch signature verifier from the native library at `path`. Returns None if the
     library is missing or corrupt, or fails its self-test."""
     if not path.exists():
-        _LOG.info("verifying signatures one at a time; scripts/native builds a faster library")
+        _LOG.info("verifying signatures one at a time; docs/install.md names a faster library")
         return None
     try:
         all_valid = _load(path)
     except (OSError, AttributeError, ValueError) as error:
-        _LOG.warning("not using %s: %s; run scripts/native to rebuild it", path, error)
+        _LOG.warning("not using %s: %s; see docs/install.md to replace it", path, error)
         return None
     _LOG.info("verifying signatures in batches with %s", path)
     return all_valid

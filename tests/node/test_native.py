@@ -130,7 +130,7 @@ def test_library_with_wrong_answers_is_not_used(
     subprocess.run(["cc", "-shared", "-xc", "-", "-o", path], input=source.encode(), check=True)
     Path(f"{path}.sha256").write_text(sha256(path.read_bytes()).hexdigest())
     assert load_batch_verifier(path) is None
-    assert "run scripts/native" in caplog.text
+    assert "see docs/install.md" in caplog.text
 
 
 async def test_mixed_network_commits_unusual_signatures_without_a_view_change(
