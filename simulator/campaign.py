@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from node.operator.software import VERSION
 from simulator import worker_pool
 from simulator.reports.report import Report
 from simulator.run import SEED_S_MAX, Outcome, Run, guarded, run_seed
@@ -117,7 +118,8 @@ def run_guarded(seed: int, **arguments: object) -> Outcome:
 
 
 def current_commit() -> str:
-    """Returns the Git commit of the source code, with `+` if it has local changes, or `unknown`."""
+    """Returns the Git commit of the source code, with `+` if it has local changes. An installed
+    release has none, so its version stands in."""
     here = Path(__file__).parent
 
     def git(*arguments: str) -> str:
@@ -132,6 +134,6 @@ def current_commit() -> str:
     try:
         # An installed package may be inside the Git repository of another project.
         commit = git("ls-files", Path(__file__).name) and git("rev-parse", "--short=12", "HEAD")
-        return commit + "+" * bool(git("status", "--porcelain")) if commit else "unknown"
+        return commit + "+" * bool(git("status", "--porcelain")) if commit else VERSION
     except FileNotFoundError:
-        return "unknown"
+        return VERSION

@@ -33,7 +33,8 @@ COVERAGE_GOALS: Final[dict[str, str]] = {
 }
 HOUR_MS: Final = 3_600_000
 SEEDS_FOR_GOALS: Final = 300
-"""A campaign with at least this many seeds fails if it misses a coverage goal."""
+"""A campaign with at least this many seeds fails if it misses a coverage goal. At least 3% of all
+seeds must reach each goal, so that fewer than one such campaign in a thousand misses one."""
 
 
 class CoverageTracker(Observer):

@@ -286,12 +286,12 @@ class Chaos:
         if kind == "backup" and not machine.has_backup:
             simulation.back_up(name)
         elif rng.random() < 0.2:
+            keeps_running = kind == "rot" and rng.random() < 0.5
+            if machine.process is not None and not keeps_running:
+                simulation.crash(name)
             if kind == "rot":
                 simulation.rot(name)
-                return
-            if machine.process is not None:
-                simulation.crash(name)
-            if kind == "backup":
+            elif kind == "backup":
                 simulation.restore_backup(name, rng.choice(("kept", "slots", "image")))
             else:
                 simulation.wipe(name, rng.choice(("data", "votes", "all")))

@@ -30,6 +30,8 @@ ADDED_ADVERSARY_SHARE: Final = 0.4
 COPYCAT: Final = "copycat"
 COPYCAT_SHARE: Final = 0.25
 """Among runs with room for a faulty member, the fraction whose first primary is a copycat."""
+ROT_SHARE: Final = 0.35
+"""Among the remaining runs with such room, the fraction in which a disk is corrupted."""
 _ON_ANY_MEMBER: Final = tuple(adversary for adversary in ADVERSARIES if adversary != COPYCAT)
 LOST_QUORUM_SHARE: Final = 0.2
 OUTAGES_SHARE: Final = 0.25
@@ -119,6 +121,7 @@ def draw(seed: int) -> FaultProfile:
     if streams["supply"].random() < SUPPLY_SHARE:
         profile.supply_events = 0.6
     _draw_replicas(profile, streams["replicas"])
+    _draw_rot(profile, streams["rot"])
     return profile
 
 
@@ -179,10 +182,19 @@ def _draw_added_adversaries(profile: FaultProfile, rng: Random) -> None:
 
 
 def _draw_copycat(profile: FaultProfile, rng: Random) -> None:
-    has_room = faults_max(profile.n) and not profile.byzantine and not profile.disk_failures
-    if has_room and rng.random() < COPYCAT_SHARE:
+    if _has_room(profile) and rng.random() < COPYCAT_SHARE:
         profile.byzantine[NAMES[0]] = COPYCAT
         profile.attachments = 0.5
+
+
+def _draw_rot(profile: FaultProfile, rng: Random) -> None:
+    if _has_room(profile) and rng.random() < ROT_SHARE:
+        profile.disk_failures[rng.choice(NAMES[: profile.n])] = "rot"
+
+
+def _has_room(profile: FaultProfile) -> bool:
+    """Returns whether the network tolerates a faulty member, and has none yet."""
+    return faults_max(profile.n) > 0 and not profile.byzantine and not profile.disk_failures
 
 
 def _draw_outages(profile: FaultProfile, rng: Random) -> None:

@@ -193,7 +193,7 @@ class Report:
             lines.append(f"interrupted; to resume: medlock simulate --seeds {missing}")
         elif self.interrupted:
             lines.append("interrupted")
-        return [*lines, f"{self.exit_code.name.lower()}, commit {self.commit}"]
+        return [*lines, f"{self.exit_code.name.lower()}, {source_name(self.commit)}"]
 
     def table(self) -> str:
         """Returns the totals as a Markdown table."""
@@ -219,11 +219,18 @@ class Report:
         return "\n".join(["| figure | |", "|---|---|", *(f"| {a} | {b} |" for a, b in rows)])
 
 
+def source_name(commit: str) -> str:
+    """Names the code that was tested, given a report's `commit`."""
+    is_version = "." in commit
+    return f"Medlock {commit}" if is_version else f"commit {commit}"
+
+
 def failure_lines(failure: Outcome, commit: str) -> list[str]:
     """Returns a failure's description, its last trace events and the command to reproduce it.
     `commit` is the Git commit that was tested."""
+    run = f"{_run_name(failure)} ({failure.n} nodes), {source_name(commit)}"
     return [
-        f"{_run_name(failure)} ({failure.n} nodes), commit {commit}: {describe_failure(failure)}",
+        f"{run}: {describe_failure(failure)}",
         *(f"  {line}" for line in failure.last),
         f"  reproduce: {reproduce_command(failure)}",
         "",
@@ -275,7 +282,7 @@ def merged(documents: Sequence[tuple[str, Any]]) -> Report:
     )
     for (name, _), report in zip(documents, reports, strict=True):
         if report.commit != whole.commit:
-            cause = f"this report is for commit {report.commit}, not {whole.commit}"
+            cause = f"this report is for {source_name(report.commit)}, not {whole.commit}"
             raise InvalidInput(f"{name}: {cause}; merge only reports of one commit")
         if twice := sorted(set(whole.done) & set(report.done)):
             where = format_ranges(to_ranges(twice))

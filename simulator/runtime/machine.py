@@ -473,6 +473,8 @@ class Machine:
             self._rng.choice(files).flip(self._rng.randrange(1 << 20))
             return "in the vote record"
         keys = [key for key, _ in self.ledger.pairs.scan(b"", None)]
+        if self.process is None and keyspace.FORMAT in keys:
+            keys = [keyspace.FORMAT]  # A start reads so few keys that it would miss a random one.
         if keys:
             self.ledger.corrupted.add(self._rng.choice(keys))
         return "in the ledger's database"
