@@ -75,6 +75,11 @@ class Release:
         """Returns the status and body of a response. Users without a node ask the hospital's."""
         node = user if user in NODES else HOSPITAL
         headers["Authorization"] = f"Bearer {self.token(user, node)}"
+        return self.send(node, method, path, body, headers)
+
+    def send(
+        self, node: str, method: str, path: str, body: Any, headers: dict[str, str]
+    ) -> tuple[int, bytes]:
         headers["Content-Type"] = "application/pdf"
         if isinstance(body, dict):
             headers["Content-Type"] = "application/json"

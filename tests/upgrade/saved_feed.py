@@ -95,7 +95,8 @@ def send(network: LocalNetwork, message: str) -> str:
         frame = b""
         while not frame.endswith(_END):
             received = connection.recv(4_096)
-            assert received, "the node closed the connection"
+            if not received:
+                raise ConnectionError("the node closed the connection")
             frame += received
     segments = [line.split("|") for line in frame.decode().split("\r")]
     codes = [fields[5].partition("^")[0] for fields in segments if fields[0] == "ERR"]

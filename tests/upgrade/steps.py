@@ -1,5 +1,4 @@
-"""Fills four nodes with the wheel of 0.1.0rc1, follows the changelog to this version, and compares
-their answers. See `scripts/campaign upgrade`."""
+"""The steps that the upgrades from both release candidates share."""
 
 import json
 import logging
@@ -7,7 +6,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final
@@ -18,45 +17,49 @@ from tests.support.file_hashes import file_hashes
 from tests.support.programs import UV
 from tests.support.randomness import random_bytes, reseed
 from tests.upgrade import history
-from tests.upgrade.history import HOSPITAL, NODES, OTHER, TIMEOUT_S, Answers, Release
+from tests.upgrade.history import NODES, TIMEOUT_S, Answers, Release
 
-COMMIT: Final = "74122108"
-OLD_PYTHON: Final = ">=3.11,<3.15"
 _EXACT: Final = ("versions", "events")
 """The collections that hold what users wrote. Other responses may gain fields."""
 _CREATE: Final = (
-    "from pathlib import Path; from medlock.testnet.creation import Settings, make_testnet;"
-    "make_testnet(Path('network').absolute(), Settings())"
+    "import json, sys; from pathlib import Path;"
+    "from medlock.testnet.creation import Settings, make_testnet;"
+    "make_testnet(Path('network').absolute(), Settings(overrides=json.loads(sys.argv[1])))"
 )
 """Creates a network on free ports. `testnet up` would take the default ones from other tests."""
 log: Final = logging.getLogger(__name__)
 
 
-def find_old_python() -> str:
-    """Ends the campaign with advice if this machine cannot build the old release."""
-    commit = ["git", "cat-file", "-e", f"{COMMIT}^{{commit}}"]
-    if subprocess.run(commit, cwd=ROOT, capture_output=True, check=False).returncode != 0:
-        sys.exit(f"Commit {COMMIT} (0.1.0rc1) is missing: use a clone with the whole git history.")
-    find = [UV, "python", "find", "--system", "--no-project", OLD_PYTHON]
-    found = subprocess.run(find, capture_output=True, text=True, check=False)
-    if found.returncode != 0:
-        sys.exit("0.1.0rc1 needs Python 3.11 to 3.14: run `.venv/bin/uv python install 3.14`.")
-    return found.stdout.strip()
+def install_old(folder: Path, commit: str, python: str) -> None:
+    """Builds the wheel of `commit`, and installs it in `folder`/venv."""
 
-
-def install_old(folder: Path, python: str) -> None:
     def uv(*arguments: str | Path) -> None:
         subprocess.run([UV, "--quiet", *arguments], cwd=folder, check=True)
 
     folder.mkdir()
     archive = folder / "source.tar"
-    subprocess.run(["git", "archive", "--output", archive, COMMIT], cwd=ROOT, check=True)
+    if subprocess.run(["git", "archive", "-o", archive, commit], cwd=ROOT, check=False).returncode:
+        sys.exit(f"Commit {commit} is missing: use a clone with the whole git history.")
     shutil.unpack_archive(archive, folder / "clone")
     uv("venv", "--python", python, "venv")
     uv("build", "--python", "venv", "--wheel", "--out-dir", "dist", "clone")
     (wheel,) = folder.glob("dist/*.whl")
     options = ("--python", "venv", "--constraint", "clone/constraints.txt", "--compile-bytecode")
-    uv("pip", "install", *options, wheel)
+    uv("pip", "install", *options, f"{wheel}[postgresql]")
+
+
+def prepare(commit: str, python: str, settings: dict[str, Any]) -> tuple[Release, Release]:
+    """Installs the release of `commit` and this version, and lets the former create a network with
+    these `settings` by node."""
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s", datefmt="%X")
+    reseed("upgrade")
+    folder = Path(tempfile.mkdtemp(prefix="medlock-upgrade-"))
+    log.info("Building both wheels in %s, which a failure leaves in place", folder)
+    install_old(folder / "old", commit, python)
+    install(folder / "new")
+    create = [folder / "old/venv/bin/python", "-Ic", _CREATE, json.dumps(settings)]
+    subprocess.run(create, cwd=folder, check=True)
+    return Release(folder / "old/venv", folder), Release(folder / "new/venv", folder)
 
 
 def keeps(saved: Any, found: Any) -> bool:
@@ -83,15 +86,23 @@ def differences(saved: Answers, found: Answers) -> Iterator[str]:
                 yield f"{name}: gained {key}"
 
 
-def compare(new: Release, saved: Answers, paths: list[str]) -> None:
+def compare(new: Release, saved: Answers, paths: list[str], growing: Collection[str] = ()) -> None:
+    """Compares all answers, except those whose key has one of the IDs in `growing`."""
     for resource in history.ERASED:
         status, content = new.request("PUT", history.address(resource), resource)
         assert status == 410, f"the erased {resource['id']} got {status}: {content!r}"
-    found = history.ask(new, paths)
+    saved, found = _without(saved, growing), _without(history.ask(new, paths), growing)
     (new.folder / "found.json").write_text(json.dumps(found))
     problems = list(differences(saved, found))
     assert not problems, "\n".join([f"{len(problems)} differences:", *problems[:20]])
     log.info("Intact: %s", ", ".join(f"{len(saved[name])} {name}" for name in saved))
+
+
+def _without(answers: Answers, ids: Collection[str]) -> Answers:
+    return {
+        name: {key: answer for key, answer in found.items() if not any(id_ in key for id_ in ids)}
+        for name, found in answers.items()
+    }
 
 
 def directory(node: str) -> tuple[str, str]:
@@ -103,7 +114,7 @@ def backup(release: Release, verb: str, file: str, node: str) -> None:
 
 
 def save_files(old: Release, saved: Answers) -> dict[str, Any]:
-    """Does the changelog's step 1 up to the stop. Returns what each receipt's check printed."""
+    """Saves backups, stock lists, the chain and receipts. Returns what each receipt proves."""
     passphrase = old.folder / "passphrase"
     passphrase.touch(0o600)
     passphrase.write_text(random_bytes(16).hex())
@@ -154,22 +165,6 @@ def is_rebuilt(new: Release, node: str) -> bool:
     return is_indexed and status["supply_view"]["state"] == "following"
 
 
-def switch(old: Release, new: Release, processes: ExitStack) -> None:
-    old.run("testnet", "wait")
-    for node in NODES:
-        old.run("stop", *directory(node))
-    hashes = {old.json("inspect", *directory(node))["chain"]["block_hash"] for node in NODES}
-    (last_block,) = hashes
-    check_refusal(new, "switch_after", "run", *directory(HOSPITAL))
-    for node in NODES:
-        config = new.network.path / node / "node.toml"
-        settings = f'switch_after = "{last_block}"\n'
-        if node in (HOSPITAL, OTHER):
-            settings += 'time_zone = "UTC"\n'
-        config.write_text(settings + config.read_text())
-    start(new, processes, *NODES)
-
-
 def check_files(new: Release, receipts: dict[str, Any]) -> None:
     genesis = ("--genesis", new.network.genesis)
     assert receipts
@@ -183,29 +178,14 @@ def check_files(new: Release, receipts: dict[str, Any]) -> None:
     log.info("Intact: %d receipts, 2 chain exports, %d backups", len(receipts), len(NODES))
 
 
-def check_old_release_refuses(old: Release, new: Release) -> None:
-    """Leaves the hospital's node stopped."""
-    backup(new, "create", "new.backup", HOSPITAL)
-    restore = ("backup", "restore", "new.backup", "--passphrase-file", "passphrase")
-    check_refusal(old, "install Medlock", *restore, "--dir", "empty")
-    assert new.json("status", *directory(HOSPITAL))["rules"]["version"] == 2
-    new.run("stop", *directory(HOSPITAL))
-    check_refusal(old, "list the valid keys", "run", *directory(HOSPITAL))
-    # The old release stops at the unknown setting, so an operator would remove it next.
-    config = new.network.path / HOSPITAL / "node.toml"
-    _, _, settings = config.read_text().partition("\n")
-    config.write_text(settings)
-    check_refusal(old, "upgrade Medlock", "run", *directory(HOSPITAL))
-
-
-def restore_hospital(new: Release, processes: ExitStack) -> None:
+def restore(new: Release, processes: ExitStack, node: str) -> None:
     """Follows the runbook for a lost disk, with the backup that the old release made."""
-    (new.network.path / HOSPITAL).rename(new.folder / "lost")
-    backup(new, "restore", f"{HOSPITAL}.backup", HOSPITAL)
-    source = ("--api", new.network.node(OTHER).api_url)
-    new.run("node", "find-peers", *directory(HOSPITAL), *source)
-    new.run("chain", "import", *directory(HOSPITAL), *source)
-    start(new, processes, HOSPITAL)
+    (new.network.path / node).rename(new.folder / "lost")
+    backup(new, "restore", f"{node}.backup", node)
+    source = ("--api", new.network.node(NODES[-1]).api_url)
+    new.run("node", "find-peers", *directory(node), *source)
+    new.run("chain", "import", *directory(node), *source)
+    start(new, processes, node)
 
 
 def check_new_write(new: Release) -> None:
@@ -215,42 +195,3 @@ def check_new_write(new: Release) -> None:
         resource = new.run("record", "get", record, "--as", history.wallet(record), "--node", node)
         assert json.loads(resource)["valueInteger"] == 2027, node
     log.info("All four nodes serve a new record")
-
-
-def upgrade(old: Release, new: Release, paths: list[str], processes: ExitStack) -> None:
-    saved = history.ask(old, paths)
-    (old.folder / "saved.json").write_text(json.dumps(saved))
-    receipts = save_files(old, saved)
-    log.info("Switching to this version")
-    switch(old, new, processes)
-    compare(new, saved, paths)
-    check_files(new, receipts)
-    check_old_release_refuses(old, new)
-    log.info("Restoring %s from its old backup", HOSPITAL)
-    restore_hospital(new, processes)
-    compare(new, saved, paths)
-    check_new_write(new)
-
-
-def main() -> None:
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s", datefmt="%X")
-    reseed("upgrade")
-    python = find_old_python()
-    folder = Path(tempfile.mkdtemp(prefix="medlock-upgrade-"))
-    log.info("Building both wheels in %s, which a failure leaves in place", folder)
-    install_old(folder / "old", python)
-    install(folder / "new")
-    old = Release(folder / "old/venv", folder)
-    new = Release(folder / "new/venv", folder)
-    subprocess.run([folder / "old/venv/bin/python", "-Ic", _CREATE], cwd=folder, check=True)
-    with ExitStack() as processes:
-        processes.callback(old.attempt, "testnet", "down")
-        log.info("Filling four nodes of 0.1.0rc1")
-        old.run("testnet", "up", "--detach")
-        paths = history.fill(old)
-        upgrade(old, new, paths, processes)
-    shutil.rmtree(folder)
-
-
-if __name__ == "__main__":
-    main()
