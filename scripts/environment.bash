@@ -62,10 +62,12 @@ can_compile_plyvel() {
         ${CXX:-c++} ${CPPFLAGS:-} -I "$include" -E -x c++ - >/dev/null 2>&1
 }
 
+leveldb_folder="${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/medlock/leveldb"
+
 # Unpacks the distribution's LevelDB into the user's cache, which needs no root, and points the
 # compiler to it. It is not in .venv, because pip and uv reuse a compiled plyvel elsewhere.
 unpack_leveldb() {
-    local folder="${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/medlock/leveldb" package libraries
+    local folder="$leveldb_folder" package libraries
     has apt-get && has dpkg-deb || return
     if [ ! -e "$folder/complete" ]; then
         echo "Downloading LevelDB into $folder." >&2
@@ -137,29 +139,33 @@ install_web_libraries() {
     .venv/bin/python -m web.libraries "$@"
 }
 
+step_log=.venv/install.log step_job=Installation step_advice="To start over, delete .venv first."
+
 # step TITLE COMMAND...: runs COMMAND and logs its output. A terminal shows the latest line of the
 # output as progress. If COMMAND fails, the script ends with one message.
 step() {
-    local title="$1" log=.venv/install.log line started=$SECONDS
+    local title="$1" log="$step_log" line status started=$SECONDS
     shift
     echo "$title" >&2
-    if (
-        set -o pipefail
+    # In the condition of an `if`, Bash would let COMMAND go on after its first error.
+    set +e
+    (
+        set -eo pipefail
         "$@" 2>&1 | tee "$log" | while IFS= read -r line; do
             [ ! -t 2 ] || printf '\r\033[K      %3d s  %.64s' $((SECONDS - started)) "$line" >&2
         done
-    ); then
-        [ ! -t 2 ] || printf '\r\033[K' >&2
-        return
-    fi
+    )
+    status=$?
+    set -e
     [ ! -t 2 ] || printf '\r\033[K' >&2
+    [ "$status" != 0 ] || return 0
     if grep -qiE "ConnectionError|ProxyError|ConnectTimeout|Failed to (fetch|download)|error sending request|ENOTFOUND|EAI_AGAIN|ECONN|ETIMEDOUT" "$log"; then
-        fail "Installation failed because a package registry could not be reached (details: $log)." \
+        fail "$step_job failed because a package registry could not be reached (details: $log)." \
             "Check your network connection and proxy settings, then run this command again."
     fi
     tail -n 15 "$log" >&2
-    fail "Installation failed. The last lines of $log are shown above." \
-        "Fix that problem and run this command again. To start over, delete .venv first."
+    fail "$step_job failed. The last lines of $log are shown above." \
+        "Fix that problem and run this command again.${step_advice:+ $step_advice}"
 }
 
 # install EXTRAS: "" or "[dev]". The stamp is written last, so an interrupted installation resumes

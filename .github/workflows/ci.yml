@@ -22,7 +22,7 @@ jobs:
       # which installs the S3 server and Compose.
       ALLOWED_SKIPS: test data,cargo,seaweedfs,docker-compose
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$PWD"
       - name: The gate
         if: github.event_name != 'schedule'
@@ -41,7 +41,7 @@ jobs:
     container: python:3.15-bookworm
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$PWD"
       - run: apt-get update && apt-get install --yes --no-install-recommends libleveldb-dev
       - run: scripts/test lowest

@@ -16,14 +16,17 @@ jobs:
     runs-on: ubuntu-24.04 # It includes rustup and Podman.
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
-        with:
-          python-version-file: .python-version
       - run: rustup default 1.100
-      - run: scripts/release
+      # A wheel runs only on systems as new as the one that built it.
+      - name: Build the release on Debian 12
+        run: |
+          podman run --rm --volume "$PWD:/medlock" --workdir /medlock \
+              --volume "$(rustc --print sysroot):/rust:ro" python:3.15-bookworm \
+              bash -c 'apt-get update && apt-get install --yes --no-install-recommends libleveldb-dev &&
+                  PATH="/rust/bin:$PATH" scripts/release'
       - run: podman build --format docker --tag medlock --file dist/Containerfile dist
       - name: Start a node from the image
         run: |
@@ -42,7 +45,7 @@ jobs:
           podman logs medlock 2>&1 | grep "verifying signatures in batches"
           podman stop medlock
           test "$(podman container inspect --format '{{.State.ExitCode}}' medlock)" = 0
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist
@@ -57,13 +60,13 @@ jobs:
       contents: write
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist
       - run: sha256sum --check SHA256SUMS
         working-directory: dist
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-path: dist/*
       - name: Create a draft release

@@ -48,6 +48,7 @@ class OperatorShell(RunbookShell):
         if command.startswith("pip install --require-hashes"):
             # pip is slow to search the index, so uv downloads and verifies the files first. pip
             # still reads the lock file, and fails if a dependency is missing from it.
+            command += " --only-binary :all:"  # No compiler may be needed.
             command = f"{UV} {command} --quiet && {command}"
         kept = self.folder / "shell"
         keep = f"unset {' '.join(self.variables)}; {{ export -p; echo cd $PWD; }} > {kept}"
@@ -131,6 +132,10 @@ def test_the_operators_guide_prints_the_documented_output(shell: OperatorShell) 
     listed = {(each["name"], each["version"]) for each in components}
     assert locked < listed
     assert "preact" in dict(listed)
+    licensed = {each["name"] for each in components if "BSD-3-Clause" in str(each.get("licenses"))}
+    assert {"leveldb", "snappy"} <= licensed
+    bundled = shell.run("python -m zipfile --list plyvel-*-manylinux_*.whl")
+    assert all(name in bundled for name in ("libleveldb", "leveldb.txt", "snappy.txt"))
 
     has_rust = shutil.which("cargo") is not None
     assert ("ed25519-zebra" in dict(listed)) == has_rust
