@@ -5,8 +5,8 @@ export const LANGUAGES = { en: "English", de: "Deutsch" };
 
 export let language = "en";
 let locale = language;
-/** The contents of each loaded translation file. @type {any[]} */
-let texts = [];
+/** The contents of each loaded translation file, by part. @type {Record<string, any>} */
+const texts = {};
 /** The translation files to load. Patients do not load the staff texts. */
 const parts = new Set(["common"]);
 
@@ -16,7 +16,7 @@ const fetchTexts = async (tag, part) => (await fetch(`locales/${tag}.${part}.jso
 /** Loads translations that a patient's first view does not need. @param {string} part */
 export async function loadPart(part) {
   if (parts.has(part)) return;
-  texts.push(await fetchTexts(wantedLanguage(), part));
+  texts[part] = await fetchTexts(wantedLanguage(), part);
   parts.add(part);
 }
 
@@ -29,7 +29,9 @@ function wantedLanguage(chosen) {
 /** @param {string} [chosen] A language to use and remember. */
 export async function loadTexts(chosen) {
   const found = wantedLanguage(chosen);
-  texts = await Promise.all([...parts].map((part) => fetchTexts(found, part)));
+  const loading = [...parts].map(async (part) => [part, await fetchTexts(found, part)]);
+  // Another part may have arrived in the meantime.
+  Object.assign(texts, Object.fromEntries(await Promise.all(loading)));
   if (chosen) localStorage.setItem("language", chosen);
   document.documentElement.lang = language = found;
   // Some systems report tags such as en-US@posix, which Intl rejects.
@@ -38,7 +40,9 @@ export async function loadTexts(chosen) {
 
 /** @param {string} key */
 const lookUp = (key) =>
-  texts.map((file) => key.split(".").reduce(child, file)).find((text) => text !== undefined);
+  Object.values(texts)
+    .map((file) => key.split(".").reduce(child, file))
+    .find((text) => text !== undefined);
 
 /** @param {any} group @param {string} name */
 const child = (group, name) => (group && Object.hasOwn(group, name) ? group[name] : undefined);

@@ -62,9 +62,12 @@ export class Session {
 
   /** Signs in. Throws a `Problem` if the network does not accept the wallet. */
   async start() {
-    this.organizations = (await this.get("/v1/organizations", { offline: true })).organizations;
+    const [{ organizations }] = await Promise.all([
+      this.get("/v1/organizations", { offline: true }),
+      this.wallet.organization && loadPart("staff"),
+    ]);
+    this.organizations = organizations;
     this.members = this.organizations.filter(({ former }) => !former);
-    if (this.wallet.organization) await loadPart("staff");
     return this;
   }
 
