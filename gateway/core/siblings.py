@@ -21,6 +21,8 @@ from p2p.wire import ReplicaReport
 REPORT_S: Final = 0.25
 SILENT_S: Final = 1.5
 """A replica that has sent no report for this long counts as down."""
+STARTING_S: Final = 2 * SILENT_S
+"""How long a replica that has just started may need to connect to the others."""
 POLL_S: Final = 0.05
 DUPLICATED_S: Final = 60.0
 
@@ -61,6 +63,7 @@ class Siblings:
         self.number = backend.replica
         self._listing = _Listing(-1, frozenset(), has_values=False)
         self._heard: dict[int, Heard] = {}
+        self._running_since_s: float | None = None
         self._listening_since_s: float | None = None
         self._sources: list[Positions] = []
         self._former_instances: dict[int, bytes] = {}
@@ -130,6 +133,8 @@ class Siblings:
 
     def listen(self, *, can_hear: bool) -> None:
         """Notes whether reports could arrive now. Silence means nothing while they cannot."""
+        if self._running_since_s is None:
+            self._running_since_s = self._clock.monotonic_s()
         if not can_hear:
             self._listening_since_s = None
             self.cut_off_s = self._clock.monotonic_s()
@@ -145,8 +150,13 @@ class Siblings:
             if number in others and heard.at_s > since_s
         }
 
-    def is_another_working(self) -> bool:
-        return any(report.works for report in self.running().values())
+    def may_another_work(self) -> bool:
+        """Returns whether another replica works, or this one has only just started to ask."""
+        running, since_s = self.running(), self._running_since_s
+        is_starting = since_s is None or self._clock.monotonic_s() - since_s < STARTING_S
+        if is_starting and running.keys() != self.others():
+            return True
+        return any(report.works for report in running.values())
 
     async def reports_since(self, height: int) -> list[ReplicaReport] | None:
         """Waits for a new report from each other replica, made once it had the block `height`.

@@ -60,8 +60,8 @@ class Entrance:
         is_current = await self._chain.begin_request()
         if (reason := self._disqualified()) is not None:
             raise UseAnotherReplicaError(reason.code, reason.cause)
-        if not is_current and self._siblings.is_another_working():
-            cause = "this replica cannot confirm that it is up to date, but another one can"
+        if not is_current and self._siblings.may_another_work():
+            cause = "this replica cannot confirm that it is up to date, but another one may"
             raise UseAnotherReplicaError("replica.behind", cause)
         await self._shared.catch_up()
         return is_current

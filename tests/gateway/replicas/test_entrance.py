@@ -9,7 +9,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from client.wire import ASSERTION_TYPE, BEHIND_HEADER, DISCOVERY_PATH, OWN_AUDIENCE, TOKEN_PATH
-from gateway.core.siblings import SILENT_S
+from gateway.core.siblings import SILENT_S, STARTING_S
 from tests.gateway.http.exports import allow, download, manifest
 from tests.gateway.http.harness import Hospital, observation
 from tests.gateway.replicas.conftest import Member
@@ -158,6 +158,23 @@ async def test_a_replica_without_a_quorum_answers_only_if_no_other_can(member: M
     await cut_off(member, 0, 1)
     served = await second.get(path)
     assert (served.status, served.headers[BEHIND_HEADER]) == (200, "true")
+
+
+async def test_a_replica_that_has_just_started_does_not_take_the_others_for_down(
+    member: Member,
+) -> None:
+    await member.add()
+    liz, _ = await member.harness.liz()
+    await member.stop(0)
+    await member.stop(1)
+    first = await member.start(0)
+    await cut_off(member, 0)
+    refused = await first.get(f"/Patient/{liz.hex()}")
+    assert (refused.status, refused.reason) == (503, "replica.behind")
+    member.harness.clock.now_s += STARTING_S
+    served = await first.get(f"/Patient/{liz.hex()}")
+    assert served.status == 200, served.body
+    assert served.headers[BEHIND_HEADER] == "true"
 
 
 async def test_sign_ins_may_alternate_between_running_replicas(sign_in: SignIn) -> None:
