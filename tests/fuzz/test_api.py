@@ -193,6 +193,11 @@ def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list
     proposing.request_access(patient.principal, ("TREAT",), note=note)
     proposed = proposing.sign(in_half_an_hour_ms())
 
+    opening = TransactionBuilder(network.network, clinician, random_bytes)
+    reason = opening.note("why", patient.principal, (ours,))
+    emergency = opening.open_emergency(patient.principal, reason)
+    opened = opening.sign(in_half_an_hour_ms())
+
     permitting = TransactionBuilder(network.network, patient, random_bytes)
     hospital = organization_owner("hospital-b")
     consent = permitting.grant_consent(patient.principal, hospital, Provision())
@@ -202,6 +207,7 @@ def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list
             await api.submit(enrolling.sign(in_half_an_hour_ms()).raw)
             await api.submit(put.raw, put.attachments)
             await api.submit(proposed.raw, proposed.attachments)
+            await api.submit(opened.raw, opened.attachments)
             await api.submit(permitting.sign(in_half_an_hour_ms()).raw)
             return (await anext(api.items(endpoints.IDENTITY_CHANGES, patient.principal))).id
 
@@ -215,6 +221,7 @@ def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list
             binary.hex(),
             consent.hex(),
             change.hex(),
+            emergency.hex(),
         ],
         "type": ["Patient"],
         "compartment": ["Patient"],

@@ -12,7 +12,7 @@ from client import endpoints
 from client.wallets.wallet import new_wallet
 from ledger.actions import Action
 from ledger.governance.rates import PROPOSALS
-from ledger.ids import new_consent_id, organization_owner
+from ledger.ids import emergency_summary, new_consent_id, organization_owner
 from ledger.schema import care, consent
 from ledger.schema.consent import ACTIVE_CONSENTS_MAX
 from ledger.schema.consortium import OrganizationRemove, ProposalOpen
@@ -119,6 +119,11 @@ class LargeCare:
         self.submit(f"{HOME}-service", [build.key_grant(self.accesses[0])])
         self.submit(READER, [build.request("please", categories=SCOPE)])
         self.submit(READER, [build.emergency("crash")])
+        summary = {"category": emergency_summary(ANNA), "author": AUTHOR, "cited": CRASH}
+        urgent = build.access(
+            "urgent", actor=READER, purpose="ETREAT", basis="emergency", **summary
+        )
+        self.submit(READER, [urgent])
         self.submit(f"{HOME}-service", [registration("otto")])
         self.submit(READER, [signed()])
         to_clinic = person("otto") + organization_owner(CLINIC) + bytes(16)
@@ -218,6 +223,7 @@ class LargeCare:
             "/v1/patients/": [[anna, GENERAL.hex(), AUTHOR.hex()]],
             "/v1/records/": [[RECORDS[0].hex()]],
             "/v1/consents/": [[PERMIT.hex()]],
+            "/v1/emergencies/": [[CRASH.hex()]],
             "/v1/identity-changes/": [[merger(DUPLICATES[-1], "anna").change.hex()]],
             "/v1/careplans/": [[PLAN.hex()]],
             "/v1/principals/": [[person("proxy").hex()], [person(READER).hex()]],
