@@ -2,7 +2,7 @@
 
 import { useContext, useMemo, useState } from "preact/hooks";
 import { Around, marksOf } from "../lib/fhir.js";
-import { Button, html } from "../lib/ui.js";
+import { Button, Loaded, html, useLoad } from "../lib/ui.js";
 import { date, t, time } from "../lib/i18n.js";
 import { Value, testName, testsIn } from "../record/results.js";
 import { newestFirst } from "../record/summary.js";
@@ -53,8 +53,17 @@ function tableOf(items, around) {
   return { rows: [...urgent, ...other], urgent: urgent.length, columns };
 }
 
-/** @param {{items: Item[], label: string}} props `label` tells several charts on a page apart. */
-export function ResultsTable({ items, label }) {
+/**
+ * Draws the table just after the rest of the chart, so that the allergies do not wait for it.
+ * @param {{items: Item[], label: string}} props `label` tells several charts on a page apart.
+ */
+export function ResultsTable(props) {
+  const load = useLoad(() => new Promise((resolve) => setTimeout(resolve)));
+  return html`<${Loaded} load=${load}>${() => html`<${Results} ...${props} />`}<//>`;
+}
+
+/** @param {{items: Item[], label: string}} props */
+function Results({ items, label }) {
   const around = useContext(Around);
   const [count, setCount] = useState(timesInView);
   const [isWhole, setWhole] = useState(false);
